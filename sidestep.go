@@ -48,8 +48,8 @@ type Config struct {
 	Kafka func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error)
 	// Buckets is needed for payloads on S3: set it to Open of package with/s3.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
-	// Traces is needed for traces: set it to Exporter of package with/otlp. Run then replaces
-	// OpenTelemetry's global error handler with one that writes to Logger.
+	// Traces is needed for traces: set it to Exporter of package with/otlp. Run then replaces OpenTelemetry's global error
+	// handler with a handler that writes to Logger.
 	Traces func(ctx context.Context, protocol, endpoint string) (sdk.SpanExporter, error)
 	// SQLite is needed for the history of runs, which is then kept in Data: set it to Open of package with/sqlite.
 	SQLite func(file string) (*sql.DB, error)

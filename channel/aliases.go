@@ -29,7 +29,7 @@ const (
 	PodLost                = engine.PodLost
 )
 
-// MinWakeShare is the share of events that must reach a step or a revision for it to be woken.
+// MinWakeShare is a threshold: a step or revision is woken only if at least this fraction of events reaches it.
 const MinWakeShare = waking.MinShare
 
 // These types are documented in package [waking].

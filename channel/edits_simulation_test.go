@@ -56,14 +56,14 @@ const (
 	slowStep    = -1 // a pseudo status that makes a step slow
 )
 
-// journey is what has happened to a posted event.
+// journey is the history of a posted event.
 type journey struct {
 	first, last int               // the flow versions in force when the event was posted and when it ended
 	paths       []string          // one entry per arrival at the flow's reply: the steps passed, one letter each
 	keys        map[byte][]string // the idempotency keys that each step saw, by the step's letter
 }
 
-// edits is the state of a test that keeps changing one flow: the flow's versions, and what has happened to each event.
+// edits is the state of a test that keeps changing one flow: the flow's versions, and each event's history.
 type edits struct {
 	*World
 	r        *rand.Rand

@@ -175,7 +175,7 @@ func (d *Dispatcher) Tune(t Tuning) error {
 	return err
 }
 
-// SetScales says which Knative Services have pods, by host names that begin with "name.namespace". The Dispatcher keeps the map.
+// SetScales says which Knative Services have pods. The keys are hosts that begin with "name.namespace". The Dispatcher keeps the map.
 func (d *Dispatcher) SetScales(scales map[string]Scale) { d.waker.SetScales(scales) }
 
 // Wakings returns the wakings and cold starts of each server that can scale to zero.

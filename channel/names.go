@@ -166,7 +166,7 @@ const (
 	DefaultRetainBytes     = letters.DefaultRetainBytes
 )
 
-// Shadowed reports how a step's answers compare with those of its shadow, a second service that gets the same events.
+// Shadowed reports how a step's answers compare with the answers of its shadow, a second service that gets the same events.
 type Shadowed = shadow.Shadowed
 
 // ShadowHeader is set to "true" on each request to a shadow service.

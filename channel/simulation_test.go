@@ -108,7 +108,7 @@ type simulation struct {
 	again    int            // upper bound on the redeliveries caused by crashes
 }
 
-// stepLog is what a step saw.
+// stepLog records the events that a step received.
 type stepLog struct {
 	first    map[string]int // the order in which events first arrived, by event id
 	done     map[string]int // the order in which events first succeeded, by event id
@@ -449,7 +449,7 @@ func (s *simulation) run() {
 }
 
 // crash counts the records that a crash now could redeliver, and adds the count to s.again, the allowed number of duplicates.
-// These are the records that the process has received and not acked, and those whose delivery began before they were stored.
+// These are the records that the process has received and not acked, and the records whose delivery began before they were stored.
 func (s *simulation) crash() {
 	synctest.Wait()
 	back := s.inner.Held()

@@ -89,7 +89,7 @@ func (s *story) note(rank int, text string) {
 	s.lines = append(s.lines, storyLine{time.Now(), rank, text})
 }
 
-// madeUpID matches generated event ids: those of a workflow's calls, and those of joined events, which vary between test runs.
+// madeUpID matches the generated ids of a workflow's calls and of joined events, which vary between test runs.
 var madeUpID = regexp.MustCompile(`[0-9a-f]{24,32}`)
 
 func (s *story) transcript() string {

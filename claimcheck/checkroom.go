@@ -133,7 +133,7 @@ func (r *Checkroom) begin() (now *storeSet, end func()) {
 	}
 }
 
-// Storing returns the ids of the stores that this process may write to: the current one, then those with uploads in progress.
+// Storing returns the ids of the stores that this process may write to: the current store, then any with uploads in progress.
 func (r *Checkroom) Storing() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -18,7 +18,7 @@ const linkGrid = 15 * time.Minute
 // Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload
 // is kept until the link expires, even if its records are acked.
 //
-// The path is signed. Because it is sent with every call to a step, it contains only what is needed to serve the payload:
+// The path is signed. Because it is sent with every call to a step, it contains only the fields needed to serve the payload:
 //
 //	/claims/ base64url( version | store | object | content type | size | Blocks | expiry | key id | HMAC-SHA256, 16 bytes )
 func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (string, error) {

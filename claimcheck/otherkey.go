@@ -13,7 +13,7 @@ func (r *Checkroom) OtherKeyOwner(header string) (owner string, ok bool) {
 }
 
 // RenewOfOtherKey extends the life of a payload whose header was signed with an unknown key, so that the payload still exists
-// when the key is restored. Trusting the unverified header is safe, because a forged one can only delay a deletion.
+// when the key is restored. Trusting the unverified header is safe, because a forged header can only delay a deletion.
 func (r *Checkroom) RenewOfOtherKey(ctx context.Context, header string) error {
 	c, ok := r.keys.ofOtherKey(header)
 	if !ok || r.storage.Load().stores[c.Store] == nil {

@@ -363,7 +363,7 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 }
 
 // When a busy pod hands an event back and all other pods are busy too, the event must queue in another pod. Writing it to the log
-// instead would be unfair: it would fall behind all logged events, or overtake those queued in pods.
+// instead would be unfair: it would fall behind all logged events, or overtake the events queued in pods.
 func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")

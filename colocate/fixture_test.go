@@ -39,7 +39,7 @@ const testTimeout = time.Minute
 
 var slipKey = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 
-// step is a server that passes events on, and remembers what it got.
+// step is a server that passes events on, and records them.
 type step struct {
 	*httptest.Server
 	name string

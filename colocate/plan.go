@@ -41,7 +41,7 @@ type call struct {
 }
 
 // run is a group of steps that can run in one pod, plus the pods that host the whole group. The group is normally a prefix of the
-// chain. If responses select the next step, the group is the first step plus those of its possible successors that the pod hosts.
+// chain. If responses select the next step, the group is the first step plus any possible successors that the pod hosts.
 type run struct {
 	calls []call
 	set   *set

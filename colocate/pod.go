@@ -29,7 +29,7 @@ const (
 	handshakesAtOnce  = 32
 	// onDemand is how long the handshake with an OnDemand pod is retried. The pod may have to start first.
 	onDemand = time.Minute
-	// askAgainAfter is the pause between handshakes with a sidecar that lacks something that events need.
+	// askAgainAfter is the pause between handshakes with a sidecar that lacks a required feature.
 	askAgainAfter = 10 * time.Second
 )
 
@@ -130,7 +130,7 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 	}
 }
 
-// askInTurn makes one handshake, within the limit on their number. A stand-in may have to start first, so it holds up no others.
+// askInTurn makes one handshake, within the concurrency limit. A stand-in is exempt, as waiting for it to start would block other pods.
 func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, error) {
 	if p.StandIn {
 		return h.ask(ctx, p, onDemand)

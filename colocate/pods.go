@@ -248,8 +248,8 @@ func (p *Pods) startHandshake(d *pod) {
 	})
 }
 
-// askAgain repeats the handshake with a sidecar that an event had to pass by. If it is restarted with other flags, no request to
-// it would fail, so nothing else would notice.
+// askAgain repeats the handshake with a sidecar that an event had to bypass. The sidecar may since have restarted with other
+// flags, and no failed request would reveal that.
 func (p *Pods) askAgain(d *pod, was *wire.Handshake) {
 	last, now := d.askedAgain.Load(), time.Now().UnixNano()
 	if now-last < int64(askAgainAfter) || !d.askedAgain.CompareAndSwap(last, now) {
@@ -356,7 +356,7 @@ func (s *set) update(x *index) {
 	s.Update(replicas)
 }
 
-// holds returns how many of the given services the pod hosts, counting from the first and stopping at one that it does not host.
+// holds returns how many of the given services the pod hosts, counting from the first and stopping at a service that it does not host.
 func (p *pod) holds(services []string) int {
 	for i, name := range services {
 		if _, ok := p.ports[name]; !ok {

@@ -126,7 +126,7 @@ func (a *attempt) free() {
 	attempts.Put(a)
 }
 
-// choose picks a pod, preferring those that host the most steps. It returns false if no pod can take the event.
+// choose picks a pod, preferring pods that host the most steps. It returns false if no pod can take the event.
 func (a *attempt) choose() bool {
 	a.pod = nil
 	size := a.run.Event.Size()

@@ -222,7 +222,7 @@ type Leader interface {
 	Subscription
 	// Term identifies this member's current period as leader, and is 0 if it is not the leader. An empty log has a leader too.
 	// The term changes to a never-used number whenever other members may have received records in between. Term must not wait for
-	// the broker. known is false if the subscription wraps one that does not implement Leader.
+	// the broker. known is false if the subscription wraps another subscription that does not implement Leader.
 	//
 	// A member that still holds records when its term ends may block the next leader. It must ack them or close its subscription.
 	Term() (term uint64, known bool)

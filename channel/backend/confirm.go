@@ -5,7 +5,7 @@ import "context"
 type confirmKey struct{ sideLogsOnly bool }
 
 // ConfirmEmpty returns a context in which Lag guards against a stale replica before it reports a log as empty or missing. Use it
-// if a wrong answer would lose or reorder records. It can cost a write, and a second if the log still stores acked records.
+// if a wrong answer would lose or reorder records. It can cost a write, plus a one-second delay if the log still stores acked records.
 func ConfirmEmpty(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{}, true)
 }

@@ -39,7 +39,7 @@ func ParsePartition(name string) (log string, n int, ok bool) {
 	return log, n, err == nil
 }
 
-// IsPartition reports whether a log is a partition of another one.
+// IsPartition reports whether a log is a partition of another log.
 func IsPartition(name string) bool {
 	_, n, ok := ParsePartition(name)
 	return ok && n > 0

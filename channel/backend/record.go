@@ -5,8 +5,8 @@ package backend
 type Record struct {
 	// Key is the ordering key: an Ordered log delivers records with the same key in log order. Empty means unordered.
 	Key string
-	// Dedup is an optional deduplication ID. The backend may drop this record if the log stored one with the same ID within the
-	// publish retry window (10 s). This is only an optimization: nothing may depend on it.
+	// Dedup is an optional deduplication ID. The backend may drop this record if the log stored a record with the same ID within
+	// the publish retry window (10 s). This is only an optimization: nothing may depend on it.
 	Dedup string
 	// Header is in the order in which it was given; names may repeat and
 	// keep their case. Names are RFC 9110 tokens; values hold no CR, LF or

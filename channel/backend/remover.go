@@ -2,7 +2,7 @@ package backend
 
 import "context"
 
-// Drained reports whether a log may be deleted. Its argument lists all of the log's groups, including those that other processes
+// Drained reports whether a log may be deleted. Its argument lists all of the log's groups, including groups that other processes
 // created. The list is nil if the backend cannot list groups.
 type Drained func(groups []string) (bool, error)
 

@@ -26,7 +26,7 @@ import (
 type SideKeeper interface {
 	Backend
 	// SideLogs queries the broker for the names of all side logs, in any order. It returns errors.ErrUnsupported if the backend
-	// wraps one that does not support side logs.
+	// wraps another backend that does not support side logs.
 	SideLogs(ctx context.Context) ([]string, error)
 }
 
@@ -38,7 +38,8 @@ type SideFinder interface {
 	SideLogsOf(ctx context.Context, logs []string) ([]string, error)
 }
 
-// SideLogsOf returns the side logs of the given logs, and perhaps others. It returns errors.ErrUnsupported if a keeps no side logs.
+// SideLogsOf returns the side logs of the given logs, and perhaps others. It returns errors.ErrUnsupported if the backend has no
+// support for side logs.
 func SideLogsOf(ctx context.Context, a Admin, logs ...string) ([]string, error) {
 	switch a := a.(type) {
 	case SideFinder:

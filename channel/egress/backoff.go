@@ -60,8 +60,8 @@ func grow(delay time.Duration, n int, b Backoff) time.Duration {
 	return delay << (n - 1)
 }
 
-// Retryable reports whether a retry may succeed: either there was no response, or the status is one that Knative's channels retry
-// (404, 408, 409, 429, and 500 and above). A 2xx with an unusable body is not retried, because the step has run.
+// Retryable reports whether a retry may succeed: either there was no response, or Knative's channels retry this status (404, 408,
+// 409, 429, and 500 and above). A 2xx with an unusable body is not retried, because the step has run.
 // channel/internal/engine/retry.go counts the attempts and makes the final decision.
 func Retryable(r Result) bool {
 	switch s := r.Status; s {
@@ -78,7 +78,8 @@ func retryAfter(status int, value string, now time.Time) time.Duration {
 	if value == "" || (status != http.StatusTooManyRequests && status != http.StatusServiceUnavailable) {
 		return 0
 	}
-	// A service and its gateway may each send the header, which joins the values with commas. A date has one after its weekday.
+	// If a service and its gateway both send the header, the values are joined with commas. Take the first value, but do not
+	// split a date at the comma after its weekday.
 	if end := strings.Index(value, "GMT,"); value[0] <= '9' {
 		value, _, _ = strings.Cut(value, ",")
 	} else if end >= 0 {

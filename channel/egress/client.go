@@ -186,8 +186,8 @@ type Config struct {
 	// behind the URL. host is the URL's host. Direct is called only for plain http without a proxy, and must not block. If it is
 	// nil or returns nil, the event is sent to the URL.
 	Direct func(host string, e *event.Event) Server
-	// Replicas returns the pods of a service, or nil if its URL is to be called. It takes precedence over Direct, and also covers
-	// https and Calls. limited says whether the target has MaxInFlightPerPod. It is not asked behind a proxy, and must not block.
+	// Replicas returns the pods of a service, or nil to call the service's URL. It takes precedence over Direct, and also covers
+	// https and Calls. The bool is true if the target has MaxInFlightPerPod. Replicas is not used behind a proxy, and must not block.
 	Replicas func(o Origin, limited bool) Replicas
 }
 
@@ -323,7 +323,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		return &endpoint{err: ErrClosed}
 	}
 	if made := c.endpoints[t]; made != nil {
-		return made // another goroutine just created the endpoint; use that one, so that both count against one limit
+		return made // another goroutine just created the endpoint; share it, so that both count against one limit
 	}
 	if e.err == nil {
 		e.host, e.path, e.filter = cmp.Or(t.Host, u.Host), u.RequestURI(), isFilter(u)

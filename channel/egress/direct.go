@@ -38,7 +38,7 @@ type sendFunc func(at *endpoint, headers []event.Attribute) Result
 // reach sends r to a server that w chooses. If there is none, or none can be reached, it sends r to the URL. Under a limit for
 // each pod it returns ErrNoPod instead, because the URL might lead to a busy pod.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
-	var cutOff error // from a server that may have seen the request before it went away
+	var cutOff error // the error from a server that may have seen the request before it went away
 	defer func() { res.Resent = res.Resent || cutOff != nil }()
 	for range maxLost {
 		s := c.choose(e, r, w, held)
@@ -116,7 +116,7 @@ func (r *Request) healthOf(res *Result) Health {
 		return Healthy
 	case o == crowded:
 		return Overloaded
-	case o == refused, errors.Is(res.Err, errStale): // here errStale means that a kept connection was closed, and dialing failed
+	case o == refused, errors.Is(res.Err, errStale): // here errStale means that a pooled connection was closed, and dialing failed
 		return Unreachable
 	case o == hungUp:
 		return HungUp

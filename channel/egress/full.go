@@ -79,7 +79,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// The connection is new, because on a reused one net/http may resend a request that has an Idempotency-Key.
+		// Send only once. The transport opens a new connection, as net/http may resend a request with an Idempotency-Key on a
+		// reused connection.
 		limit = 1
 	case r.Quiet <= 0:
 		// A header with a nil value is not sent, but lets net/http resend the request on a stale connection. See errStale.

@@ -87,8 +87,8 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
-// connect returns a connection for the request. Under a limit for each pod it always checks a kept one, so that a pod that ended
-// while it was idle is known not to have seen the event, and costs no attempt.
+// connect returns a connection for the request. Under a per-pod limit, it always checks a pooled connection first. If the pod has
+// exited meanwhile, we then know that the event was not sent, and no attempt is counted.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
 		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)

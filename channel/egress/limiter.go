@@ -14,7 +14,7 @@ import (
 // docs/design/payloads-and-http.md for the rationale.
 type limiter struct {
 	asked     atomic.Int64 // copy of maxActive, readable without the lock
-	pods      atomic.Int64 // lower bound on the limit
+	pods      atomic.Int64 // the number of pods, which is a lower bound on the limit
 	maxActive int          // upper bound on attempts in flight
 
 	mu      sync.Mutex
@@ -25,7 +25,7 @@ type limiter struct {
 	turns   uint64    // number of attempts admitted after waiting
 	watched bool      // the timer that runs limiter.watch is pending
 	last    *lane     // lane of the most recent attempt
-	mixed   time.Time // when an attempt last went to a different URL path than the one before it
+	mixed   time.Time // when an attempt last went to a different URL path than the previous attempt
 
 	answered time.Time     // time of the last answer
 	by       *lane         // lane of the last answer
@@ -83,7 +83,7 @@ func (g *limiter) limitTo(maxActive int) {
 	g.admitWaiting()
 }
 
-// atLeast keeps a slot for each pod behind the host. It is called for each attempt, and rarely changes anything.
+// atLeast ensures one slot per pod behind the host. It is called for each attempt, and rarely changes anything.
 func (g *limiter) atLeast(pods int) {
 	if g.pods.Load() == int64(pods) {
 		return

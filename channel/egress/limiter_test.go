@@ -116,7 +116,7 @@ func (m *modelled) serve(deadline time.Time) outcome {
 // tally summarizes the results of a burst.
 type tally struct {
 	took          time.Duration
-	busy, counted int64 // failed attempts, and those among them that count against the retry limit
+	busy, counted int64 // failed attempts, and how many of them count against the retry limit
 }
 
 // burst sends events at a subscription's maximum concurrency until the step has processed them all.

@@ -46,7 +46,7 @@ func message(add func(name, value string), r *Request, f Format) []byte {
 	return event.AppendMessage(add, r.Event, structured(r.Event, f))
 }
 
-// structured reports whether e is sent in structured mode. Data that is still compressed (see inflate.go) never is,
+// structured reports whether e is sent in structured mode. Data that is still compressed (see inflate.go) rules that mode out,
 // because the JSON format cannot tell the receiver how the data is compressed.
 func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)

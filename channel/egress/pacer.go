@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pacer is a Sender that can enforce Target.Rate, and wait for a target with MaxInFlightPerPod to have a pod.
+// Pacer is a Sender that can enforce Target.Rate. For a target with MaxInFlightPerPod, it can also wait until a pod exists.
 type Pacer interface {
 	Sender
 	// Turn waits until one more event may be sent to t, and then returns true. It gives up and returns false after a few seconds,

@@ -65,14 +65,14 @@ type Target struct {
 	Audience, Identity string
 	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
-	// HTTPLink makes that an http URL even within a pod, where it is otherwise a file URL.
+	// HTTPLink makes the download URL of Reference an http URL even within a pod, where the default is a file URL.
 	HTTPLink bool `json:",omitempty"`
 	// Early controls when an event that is not yet complete may be streamed to this step.
 	Early Early `json:",omitempty"`
 	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can
 	// handle.
 	MaxInFlight int `json:",omitempty"`
-	// MaxInFlightPerPod limits the events in flight to each of Config.Replicas. PerPodIgnored is set in its place for a Knative
+	// MaxInFlightPerPod limits the events in flight to each pod of Config.Replicas. PerPodIgnored is set instead for a Knative
 	// Service, whose autoscaler has to see the demand.
 	MaxInFlightPerPod int  `json:",omitempty"`
 	PerPodIgnored     bool `json:",omitempty"`
@@ -87,7 +87,7 @@ type Target struct {
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`
-	// Wake is the path that gets a GET ahead of an event if the server may be asleep, or NoWake. Knative Services need no path.
+	// Wake is NoWake, or the path of a GET request that wakes the server ahead of an event. Knative Services need no path.
 	Wake string `json:",omitempty"`
 }
 

@@ -257,7 +257,7 @@ func (g *abortGroup) end() {
 }
 
 // Read buffers (inboxes) and write buffers (outboxes) are pooled separately from connections. An idle connection thus holds no
-// buffers, and one that awaits a response holds no outbox. A response header must fit in readerSize.
+// buffers, and a connection that awaits a response holds no outbox. A response header must fit in readerSize.
 const (
 	readerSize = event.HeaderRoom + 8<<10 // fits the largest event header, plus 8 KiB for fields that a server adds
 	outboxSize = 4 << 10

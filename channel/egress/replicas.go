@@ -21,31 +21,31 @@ func (t *Target) Origin() (o Origin) {
 	return o
 }
 
-// Replicas are the pods behind one Origin. key is the event's partition key, and limit is Target.MaxInFlightPerPod.
+// Replicas are the pods behind one Origin. Take and Await are given the event's partition key and Target.MaxInFlightPerPod.
 type Replicas interface {
 	// Len returns the number of pods.
 	Len() int
 	// Take reserves a pod without waiting. It returns nil if none can take a call now.
 	Take(key string, limit int) Replica
-	// Await reserves the first pod that becomes free. It returns ErrNoPod after at most PlaceWait without any pod.
+	// Await reserves the first pod that becomes free. If there are no pods at all, it returns ErrNoPod within PlaceWait.
 	Await(ctx context.Context, key string, limit int) (Replica, error)
 	// Present returns a channel that is closed once there is a pod, free or not.
 	Present() <-chan struct{}
 }
 
-// Replica is a Server that learns how its calls end. It speaks the URL's scheme. If its Address is "", it stands for the URL.
+// Replica is a Server that is told the result of each call. It uses the URL's scheme. An empty Address means to call the URL itself.
 type Replica interface {
 	Server
 	// Name returns the pod's name. The string never changes.
 	Name() *string
-	// Host replaces the URL's host in the Host header and in the check of the certificate, unless it is "".
+	// Host, if not "", replaces the URL's host in the Host header and in certificate verification.
 	Host() string
-	// End releases the Replica, in place of Done. No method may be called afterwards. It reports whether this pod keeps failing
-	// while another is well.
+	// End releases the Replica, and is called instead of Done. No method may be called afterwards. End reports whether this pod
+	// keeps failing while another pod is healthy.
 	End(Health) (outlier bool)
 }
 
-// Health is what a call shows about a Replica.
+// Health is a Replica's condition, judged by the result of one call.
 type Health uint8
 
 // The values of Health.

@@ -43,7 +43,7 @@ func markBroken(err error) error {
 	return err
 }
 
-// answerBody marks errors where they arise. Later, a broken connection looks the same as a whole response with damaged gzip.
+// answerBody marks connection errors as the body is read. Later they could not be told from a complete response with corrupt gzip.
 type answerBody struct{ io.ReadCloser }
 
 func (b answerBody) Read(p []byte) (int, error) {

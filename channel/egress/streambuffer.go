@@ -148,7 +148,7 @@ func (b *buffer) unread(rest io.Reader) event.Incoming {
 	return event.Incoming{Head: head, Rest: io.MultiReader(bytes.NewReader(wrapped), rest), Length: b.size - b.storedFrom}
 }
 
-// continueIn makes the reader continue from p, the stored copy of what b.unread returned.
+// continueIn makes the reader continue from p, the stored copy of the data that b.unread returned.
 func (b *buffer) continueIn(p event.Payload) { b.update(func() { b.stored = p }) }
 
 // errPassed is returned on an attempt to read data that was streamed to a step and then discarded.

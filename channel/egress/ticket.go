@@ -15,10 +15,10 @@ type Ticket interface {
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
-// slot is what a request holds while it is in flight.
+// slot is the capacity that a request holds while it is in flight.
 type slot struct {
 	lane    *lane
-	pod     Replica // reserved in advance under a limit for each pod; nil once it is called
+	pod     Replica // reserved in advance under a per-pod limit; nil once it is called
 	waited  time.Duration
 	outlier bool // see Replica.End
 }
@@ -29,21 +29,21 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 		s.pod.End(HealthUnknown)
 	}
 	if s.outlier && (o == crowded || o == hungUp) {
-		o = keyPaused // like one key, one bad pod must not lower the limit for all
+		o = keyPaused // treat the bad pod like a paused key, so that it does not lower the limit for all pods
 	}
 	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
 }
 
 // acquire waits for a concurrency slot for r. Only a workflow's HTTP calls pass a path, and only events pass a rate (Target.Rate).
 func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
-	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0 // there is no need to guess what such servers can take
+	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0 // no adaptive limit is needed for such servers
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, w, path, rate, free)
 	}
 	return e.enter(ctx, e.lane, w, path, free)
 }
 
-// enter waits for a slot on l, and then, under a limit for each pod, for a pod.
+// enter waits for a slot on l. Under a per-pod limit, it then waits for a free pod too.
 func (e *endpoint) enter(ctx context.Context, l *lane, w route, path string, free bool) (s slot, err error) {
 	if s.lane, s.waited, err = e.pool.limiter.acquireAt(ctx, l, path, free); err != nil || w.limit == 0 {
 		return s, err

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A load balancer such as kube-proxy chooses a pod once for each connection. Connections to URLs are therefore renewed, or new pods
-// would get no work. Each renewal is one more random draw, so cheap connections are renewed more often than those with TLS.
+// A load balancer such as kube-proxy chooses a pod once per connection. Connections to URLs are therefore renewed, so that new
+// pods get work. Each renewal is another chance to reach a new pod, so cheap connections are renewed more often than TLS connections.
 const (
 	renewLean = 5 * time.Second
 	renewFull = 10 * time.Second
@@ -23,7 +23,7 @@ type standard struct {
 
 	mu     sync.Mutex
 	kept   *http.Transport      // reuses connections
-	made   time.Time            // when kept was made
+	made   time.Time            // when that transport was created
 	direct map[string]*standard // for chosen servers, by endpoint.tlsName
 }
 

@@ -17,8 +17,8 @@ const NoWake = "false"
 
 // Waker is an optional extension of Sender that starts a server which has scaled to zero.
 type Waker interface {
-	// Wake sends a request without data or credentials, outside of all limits: a GET of Target.Wake, or else a request that
-	// Knative Serving answers itself. The zero Activator stands for the target's URL.
+	// Wake sends a request that has no data or credentials, and counts against no limit. The request is a GET of Target.Wake if
+	// set, and otherwise a probe that Knative Serving answers itself. With the zero Activator, it goes to the target's URL.
 	Wake(ctx context.Context, t *Target, via Activator) error
 }
 
@@ -32,10 +32,10 @@ const (
 	// The activator counts a request with probeAgent as demand, and queue-proxy answers it without calling the step. Serving does
 	// not document this, so the method is OPTIONS, which is harmless if it gets through.
 	probeAgent = "Knative-Activator-Probe"
-	// hangUpAfter is long enough for a gateway to pass the request on. A request that stayed until the pod is ready would count as
-	// load beside the event, and could start a second pod.
+	// hangUpAfter is how long a wake-up request stays open: long enough for a gateway to forward it. If it stayed open until the
+	// pod is ready, it would count as load in addition to the event, and could start a second pod.
 	hangUpAfter = 250 * time.Millisecond
-	// hangUpAtActivator is shorter, so that the wakings of two dispatchers rarely overlap.
+	// hangUpAtActivator is shorter than hangUpAfter, so that the wake-up requests of two dispatchers rarely overlap.
 	hangUpAtActivator = 50 * time.Millisecond
 )
 
@@ -46,7 +46,7 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 		return err
 	}
 	stay := hangUpAtActivator
-	if !e.lean || via.Address == "" { // events go to the URL too
+	if !e.lean || via.Address == "" { // use the URL, as the events do
 		via, stay = Activator{}, hangUpAfter
 	}
 	request, hangUp := context.WithCancel(ctx)

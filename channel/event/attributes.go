@@ -67,7 +67,7 @@ func header(attribute string) string {
 }
 
 // transport reports whether a header is forwarded along with the event. Like Knative's own channels, we forward tracing headers
-// and those that begin with "knative-". name is in lower case. Headers that are not valid in HTTP are dropped.
+// and headers that begin with "knative-". name is in lower case. Headers that are not valid in HTTP are dropped.
 func transport(name, value string) bool {
 	switch name {
 	case "traceparent", "tracestate", "baggage", "x-request-id":

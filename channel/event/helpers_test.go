@@ -45,7 +45,7 @@ func mustDecode(t testing.TB, header iter.Seq2[string, string], body string) *Ev
 	return e
 }
 
-// resend sends e in binary mode and decodes what arrives.
+// resend sends e in binary mode and decodes the result.
 func resend(t testing.TB, e *Event) *Event {
 	t.Helper()
 	var kv []string

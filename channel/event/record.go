@@ -38,7 +38,7 @@ func RecordSize(e *Event) int {
 
 // FromRecord decodes a stored record. It is lenient, because other programs may also write to the log. Header names may be in any
 // case, and datacontenttype may be an attribute, as the CloudEvents SDK writes it on NATS. Structured mode is accepted, even
-// without any header (the NATS binding before 1.0.3). The Event shares r's strings and data. The errors are those of FromHTTP.
+// without any header (the NATS binding before 1.0.3). The Event shares r's strings and data. It returns the same errors as FromHTTP.
 func FromRecord(r *backend.Record) (*Event, error) {
 	e := &Event{Attributes: make([]Attribute, 0, max(4, len(r.Header)-5))}
 	for i := range r.Header {

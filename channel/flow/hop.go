@@ -140,7 +140,7 @@ type Hop struct {
 	Stores bool
 	Start  time.Time
 	Took   time.Duration
-	// ColdStart is the part of Took that the call waited for a pod to start.
+	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration
 	// Attempt counts from 1, including attempts by other processes.
 	Attempt int

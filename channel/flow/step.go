@@ -19,8 +19,8 @@ type Step struct {
 	Kind    Kind
 	// Address is the Subscriber's URL, in the form that is safe to log.
 	Address string
-	// ReplyChannel and DeadLetterChannel are the channels named by Reply and DeadLetter, or nil if those are not in this table.
-	// ReplyBroker and DeadLetterBroker are also set if the channels belong to Brokers.
+	// ReplyChannel and DeadLetterChannel are the channels named by Reply and DeadLetter, or nil for channels that are not in this
+	// table. ReplyBroker and DeadLetterBroker are also set if the channels belong to Brokers.
 	ReplyChannel, DeadLetterChannel *Channel
 	ReplyBroker, DeadLetterBroker   *Broker
 	// Next is the step that may receive this step's answer without the answer being stored first, or nil. A pod that runs both

@@ -20,7 +20,7 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	if w, _ := wishOf(x.request); w.any() {
 		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
 	}
-	if x.request.Field(flow.ContextHeader) != "" { // the header opens channels behind an approval, and is signed for one event
+	if x.request.Field(flow.ContextHeader) != "" { // this header grants access to channels behind an approval, and is signed for one event only
 		return Refuse(http.StatusBadRequest, "a batch cannot have the header "+flow.ContextHeader)
 	}
 	events, err := event.SplitBatch(b.bytes, maxBatch+1)
@@ -82,7 +82,7 @@ func (x *exchange) checkInBatch(e *event.Event, allows func(*event.Event) error)
 	return err
 }
 
-// batchItem makes a request in batched mode look like one in structured mode, so that each event gets its tracing headers.
+// batchItem makes a batched request look like a structured request, so that each event gets the request's tracing headers.
 type batchItem struct{ request }
 
 func (b batchItem) Fields(yield func(name, value string) bool) {

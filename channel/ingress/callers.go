@@ -99,8 +99,8 @@ func (x *exchange) wishForAnswer() (w wish, err error) {
 	return wish{wait: -1}, nil
 }
 
-// withContext attaches a flow.Context to e: either the one forwarded by another dispatcher, or a new one that identifies the
-// waiting client.
+// withContext attaches a flow.Context to e: either the Context forwarded by another dispatcher, or a new Context that identifies
+// the waiting client.
 func (x *exchange) withContext(e *event.Event, w wish) (*event.Event, error) {
 	if header := x.request.Field(flow.ContextHeader); header != "" {
 		return x.Dispatcher.Continue(x.channel, e, header)

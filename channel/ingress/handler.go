@@ -35,7 +35,7 @@ type Handler struct {
 	Budget *budget.Budget
 	// MaxEventBytes limits the size of an event as stored in the log. It must not exceed the backend's limit.
 	MaxEventBytes int
-	// MaxBodyBytes limits request bodies that must be held in memory: all bodies if Payloads is nil, and otherwise those in
+	// MaxBodyBytes limits request bodies that must be held in memory: all bodies if Payloads is nil, and otherwise only bodies in
 	// structured mode. The default is MaxEventBytes.
 	MaxBodyBytes int
 	// Payloads stores data that is too large for the log. It may be nil.

@@ -32,7 +32,7 @@ type linkRequest struct {
 	within time.Duration
 }
 
-// linkPage holds what a link's HTML page shows below its status message.
+// linkPage holds the content that a link's HTML page shows below its status message.
 type linkPage struct {
 	text    string
 	buttons []button

@@ -16,8 +16,8 @@ import (
 )
 
 // asking returns a fixture whose step promises a callback within the given time, with fields as extra response headers. The
-// returned function posts an event and returns the callback path. The returned channel receives what reaches the step's reply
-// address.
+// returned function posts an event and returns the callback path. The returned channel receives the answers sent to the step's
+// reply address.
 func asking(t *testing.T, within string, fields ...string) (f *fixture, link func() string, went <-chan string) {
 	t.Helper()
 	links, replies := make(chan string, 8), make(chan string, 8)

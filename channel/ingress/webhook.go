@@ -62,7 +62,7 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	return x.enter(e.With(event.Attribute{Name: workflow.HeadersAttribute, Value: webhook.Headers(x.request.Fields)}), b, wish, allows)
 }
 
-// isCertificateCheck reads the body of an unsigned request, if that is short enough to be Slack's check.
+// isCertificateCheck reports whether an unsigned request is Slack's certificate check. It reads the body only if it is short enough.
 func (x *exchange) isCertificateCheck() bool {
 	if n := x.request.Length(); x.channel.Webhook.Scheme != webhook.Slack || n <= 0 || n > webhook.MaxCertificateCheck {
 		return false
@@ -75,7 +75,8 @@ func (x *exchange) isCertificateCheck() bool {
 	return webhook.IsCertificateCheck(b.bytes)
 }
 
-// wantsOK reports whether the sender is Slack, which shows its user an error for a 202, and a message for any body.
+// wantsOK reports whether the sender is Slack, which needs an empty 200. Slack shows its user a 202 as an error, and a body as a
+// message.
 func (x *exchange) wantsOK() bool {
 	return x.channel.Webhook != nil && x.channel.Webhook.Scheme == webhook.Slack && x.waiter == nil
 }

@@ -38,7 +38,7 @@ type Config struct {
 	Namespace string
 	// Budget returns the process's memory budget in bytes, from which Room's limit is derived. If nil, there is no limit.
 	Budget func() int64
-	// Memo saves the recently consumed parts across restarts. If it is nil, a restart forgets those already trimmed from the journal.
+	// Memo saves the recently consumed parts across restarts. If it is nil, a restart forgets parts already trimmed from the journal.
 	Memo Memo
 	// Found is called with each new part that another process appends after Open. It may be nil.
 	Found func(*Part)

@@ -58,7 +58,7 @@ func linesOf(r *backend.Record) string {
 // LimitedEvent returns the ID of the lease's first part, and reports whether that part has LimitedRole.
 func (c *Claim) LimitedEvent() (ID, bool) { return c.parts[0].id, c.parts[0].id == limitedID }
 
-// Limited counts what is throttled by a limit: the keys that are waiting, and the parts, whether waiting or leased.
+// Limited counts the keys that wait because of a limit, and the throttled parts, whether waiting or leased.
 func (j *Journal) Limited() (keys, parts int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -67,7 +67,7 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition splits each deliveredLog by part.from. This separates a step's own events from those it inherited from removed steps.
+// byPosition splits each deliveredLog by part.from. This separates a step's own events from events inherited from removed steps.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)

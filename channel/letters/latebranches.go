@@ -16,19 +16,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// A join whose time is up leaves a dead letter with the parts that it had, and one more for each branch that answers later. They
-// are all joined events in one log. A redrive fills the gaps of the first with the parts of the others.
+// A join that times out leaves a dead letter with the parts received so far. Each branch that answers later leaves another dead
+// letter, also a joined event, in the same log. A redrive fills the gaps in the first letter with the parts from the later letters.
 
-// maxRejoined limits the data of the letters that become one event, because it is held in memory.
+// maxRejoined limits the total data of the dead letters that are merged into one event, because the merge happens in memory.
 const maxRejoined = 16 << 20
 
 // lateBranches indexes the chosen dead letters of late branches in one log.
 type lateBranches struct {
 	of     map[string][]lateLetter   // by the key of their join
-	joined map[backend.Position]bool // the letters that have gone on within another
+	joined map[backend.Position]bool // the letters that were redriven as part of another letter
 }
 
-// lateLetter has the positions of a letter and of the one before it, because a log can only be read after a position.
+// lateLetter has the positions of a letter and of its predecessor, because a log can only be read after a position.
 type lateLetter struct{ previous, at backend.Position }
 
 // joinKey returns the key of the incomplete join that l comes from, or "".
@@ -39,7 +39,7 @@ func (l *Letter) joinKey() string {
 	return flow.RunOf(l.Event).LastWait
 }
 
-// add indexes l if it is the answer of a late branch, and reports whether it is.
+// add reports whether l is the answer of a late branch, and indexes it if so.
 func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
 	key := l.joinKey()
 	if key == "" || !strings.HasSuffix(l.Reason, "came after its join had ended") { // see join.IncompleteError
@@ -52,7 +52,7 @@ func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
 	return true
 }
 
-// addLate adds the late answers of its join to the letter at the given position, and returns the positions of their letters.
+// addLate merges a join's late answers into the join's dead letter. It returns the positions of the letters that it merged in.
 func (st *Store) addLate(l *letterLog, at backend.Position, letter *Letter, late *lateBranches) (added []backend.Position, _ error) {
 	others, room := late.of[letter.joinKey()], int64(maxRejoined)
 	if len(others) == 0 {
@@ -109,7 +109,7 @@ func (p *joinedPart) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// partsOf reads a joined event, and subtracts its size from room. It returns no parts if the data is too large or lost.
+// partsOf reads a joined event, and subtracts its size from *room. It returns no parts if the data is too large or lost.
 func (st *Store) partsOf(e *event.Event, room *int64) (_ []joinedPart, err error) {
 	if *room -= e.Size(); *room < 0 {
 		return nil, nil

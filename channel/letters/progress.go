@@ -10,7 +10,7 @@ import (
 
 // LetterProgress reports the progress of Redrive, DropLetters or Replay.
 type LetterProgress struct {
-	// Of is the total number of events. Looked counts those examined so far, and Done those sent again or dropped.
+	// Of is the total number of events. Looked is how many were examined so far, and Done is how many were resent or dropped.
 	Of, Looked, Done int64
 	// Failed counts the selected events that could not be processed and were left in place. Why is the first such error.
 	Failed int64

@@ -122,7 +122,7 @@ func (k *retained) keeps(log string) (time.Duration, bool) {
 	return cmp.Or(max(0, c.Retain), unretained), true
 }
 
-// DeleteDelivered deletes a side log of delivered events, along with those of its payloads that nothing else refers to.
+// DeleteDelivered deletes a side log of delivered events, along with any of its payloads that nothing else refers to.
 func (st *Store) DeleteDelivered(ctx context.Context, name string) error {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	p, known := parsePart(purpose)

@@ -307,7 +307,8 @@ func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error 
 	}
 }
 
-// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if addLate has changed it.
+// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if addLate has changed
+// the letter.
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {

@@ -43,7 +43,7 @@ type ReplayChoice struct {
 	Fits func(*event.Event) bool
 	// Limit is the maximum number of events per subscription, oldest first. 0 means no limit.
 	Limit int
-	// Resume, if set, is the last LetterProgress.Resume of an interrupted replay of the same choice. It overrides Since and Until.
+	// Resume, if set, continues an interrupted replay of the same events from its last LetterProgress.Resume. It overrides Since and Until.
 	Resume string
 }
 

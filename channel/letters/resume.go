@@ -24,17 +24,17 @@ type replayPosition struct {
 // replayCursor skips the events that an interrupted replay has sent, and tracks how far this replay has come.
 type replayCursor struct {
 	since, until int64  // in Unix microseconds
-	nonce        uint64 // mixed into each run's identity, so that a replay starts new runs, and keeps their keys when it is resumed
+	nonce        uint64 // mixed into run identities: a new replay starts new runs, and a resumed replay keeps its keys
 	start, read  replayPosition
 
-	// All events before sent have been handled. ahead has the later events that finished early. progressReporter guards both.
+	// All events before "sent" have been handled. "ahead" holds later events that finished early. progressReporter guards both fields.
 	sent  replayPosition
 	ahead map[int64]replayPosition
 }
 
 const resumeFormat = "%d.%x.%x.%x.%x"
 
-// cursor returns the cursor at which c begins. It fixes c's time range, which a resumed replay takes from its token.
+// cursor returns the cursor at which c begins. It also pins c's time range. A resumed replay takes the range from its token.
 func (c *ReplayChoice) cursor() (*replayCursor, error) {
 	if now := time.Now(); c.Until.IsZero() || c.Until.After(now) {
 		c.Until = now

@@ -120,7 +120,7 @@ func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) 
 	if err != nil {
 		return err
 	}
-	// The prefix keeps this deduplication key distinct from those of other records that are published for the same input.
+	// The prefix keeps this deduplication key distinct from the keys of other records that are published for the same input.
 	rec.Dedup = fmt.Sprintf("delivered-%s-%d-%d", delivered.From.Incarnation, delivered.From.Partition, delivered.From.Offset)
 	size := int64(rec.Size())
 	if large {

@@ -187,7 +187,7 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether d's consumer group is the only one that can have received the record. Channel.Shared is set before a
+// alone reports whether d's consumer group is the only group that can have received the record. Channel.Shared is set before a
 // second group is created. So if Shared is still false, any new group will see only later records.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
@@ -206,8 +206,8 @@ func (q *Discards) alone(d *discard) bool {
 	return len(c.Subscriptions) == groups && !c.Shared
 }
 
-// settled queries the backend, and returns a function that reports whether a record's ack arrived. Acks are not confirmed, so one
-// can be lost with its connection, and the record is then redelivered.
+// settled queries the backend, and returns a function that reports whether a record's ack arrived. Acks are not confirmed, so an
+// ack can be lost with its connection, and the record is then redelivered.
 func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bool {
 	type key struct{ log, group string }
 	oldest, gone := make(map[key]time.Time), make(map[key]bool)

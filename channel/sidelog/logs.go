@@ -168,7 +168,7 @@ func (s *Logs) make(ctx context.Context, name string) error {
 // ErrBesideOlderRelease means that side logs are disabled because an older release, which would not read them, may be running.
 var ErrBesideOlderRelease = fmt.Errorf("no event waits in a side log for an hour after a rollback, as an older release may run beside this one: %w", errors.ErrUnsupported)
 
-// Takes returns nil if events can be stored in side logs with the given purpose. Its errors are like those of Supported.
+// Takes returns nil if events can be stored in side logs with the given purpose. It fails in the same way as Supported.
 func (s *Logs) Takes(purpose string) error {
 	if s.shut.Load() && strings.HasPrefix(purpose, retryPrefix) {
 		return ErrBesideOlderRelease

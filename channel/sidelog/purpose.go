@@ -17,7 +17,7 @@ const (
 	Redriven = retryPrefix + "redriven"
 	// Paused holds the backlog of a paused subscription whose log was moved to another backend.
 	Paused = retryPrefix + "held"
-	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds those that wait to be joined.
+	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds events that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
 	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Because of

@@ -27,7 +27,7 @@ const partialSuffix = ".tmp"
 const folderMode = 0o700
 
 // Open returns a store in the folder dir, which it creates if needed. Payloads survive a process crash, but a power failure may
-// lose those written in the last few seconds. See OpenSynced.
+// lose payloads written in the last few seconds. See OpenSynced.
 func Open(dir string) (claimcheck.Store, error) {
 	f, err := openFolder(dir, unsyncedDisk{})
 	if err != nil {

@@ -127,8 +127,8 @@ func (f *poweredFile) Sync() error {
 	return nil
 }
 
-// restore copies what survived the power failure to another folder. If "all" is set, unsynced directory entries survive too,
-// because a disk may write them at any time.
+// restore copies the files that survived the power failure to another folder. If "all" is set, unsynced directory entries survive
+// too, because a disk may write them at any time.
 func (p *powered) restore(t *testing.T, from, to string, all bool) {
 	t.Helper()
 	names := maps.Clone(p.names[from])

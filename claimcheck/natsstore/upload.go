@@ -259,7 +259,7 @@ func (s *store) replace(ctx context.Context, subject string, data []byte, mustBe
 	return fault(err)
 }
 
-// JetStream rejects a conditional publish with these codes if the subject has a message, or one is still being replicated.
+// JetStream rejects a conditional publish with these codes if the subject has a message, or a message is still being replicated.
 const (
 	codeWrongLastSequence = 10071
 	codeEntryInFlight     = 10164

@@ -14,7 +14,7 @@ import (
 )
 
 // post identifies one POST of a numbered event. A POST without a response is retried with the same event ID, although the event
-// may have been stored. Each POST carries its attempt number in an extension attribute, so that the accepted one can be
+// may have been stored. Each POST carries its attempt number in an extension attribute, so that the accepted POST can be
 // identified.
 type post struct{ event, attempt int }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The dispatcher is killed while it delivers and retains events. All events must be replayable afterwards, because those in
+// The dispatcher is killed while it delivers and retains events. All events must be replayable afterwards, because events in
 // flight are redelivered and then retained.
 func TestWhatWasDeliveredCanBeSentAgainAfterKills(t *testing.T) {
 	t.Parallel()

@@ -41,8 +41,8 @@ data:
 ---
 `
 
-// An older release and the current build share a broker. Events start waiting on one and are resumed through the other. First the
-// older release leads the joins, then the current build, and finally the older one is stopped and the flow is changed.
+// An older release and the current build share a broker. Events start waiting on one build and are resumed through the other.
+// First the older release leads the joins, then the current build, and finally the older release is stopped and the flow is changed.
 func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 	t.Parallel()
 	if !long() && os.Getenv("SIDESTEP_WITH_WAITS") == "" {

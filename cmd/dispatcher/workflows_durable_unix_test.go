@@ -362,7 +362,7 @@ func TestRunsGoOnBesideAndAfterAReleaseWithoutACallLog(t *testing.T) {
 	o.judge()
 }
 
-// strace records what the process has synced before it is killed. The next process gets only what would survive a power loss.
+// strace records the process's syncs until it is killed. The next process gets only the data that would survive a power loss.
 func TestAPowerCutRepeatsNoFinishedCall(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("strace"); err != nil || !long() {

@@ -187,7 +187,7 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.tells("runs --slower-than 1h", "no such run")
 	w.tells("runs --ended-since 1h", "plain", "!sleep")
 	w.tells("runs --ended-until 1h", "no such run")
-	w.tells("runs --caught", "no such run") // the catch of insist only retries
+	w.tells("runs --caught", "no such run") // the catch clause of "insist" only retries
 	w.tells("runs --until 1h", "no such run")
 	w.tells("runs", "sleep", "!plain")
 

@@ -1,5 +1,5 @@
-// Package balance chooses the replica that gets a call or a chain of steps, by the calls under way and the load reports in
-// sidecars' answers.
+// Package balance chooses the replica that gets a call or a chain of steps. The choice depends on the calls in flight and the
+// load reports in sidecars' answers.
 //
 //	            Pick(key)        Choice.Replica()
 //	chain ----> [ Set ] -------> a pod ----------> exchange

@@ -19,7 +19,8 @@ func (a *average) add(v float64) {
 	a.v += alpha * (v - a.v)
 }
 
-// Requests of up to fewBytes are used to estimate the round-trip time, and those of at least manyBytes the transfer rate.
+// Requests of up to fewBytes are used to estimate the round-trip time, and requests of at least manyBytes to estimate the
+// transfer rate.
 const (
 	fewBytes  = 16 << 10
 	manyBytes = 64 << 10

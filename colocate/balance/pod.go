@@ -28,7 +28,7 @@ type pod struct {
 	rated   time.Duration
 }
 
-// rateFades is the time constant of a pod's rate.
+// rateFades is the time constant with which a pod's measured call rate decays.
 const rateFades = 10 * time.Second
 
 func (p *pod) rateAt(now time.Duration) float64 {

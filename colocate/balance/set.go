@@ -111,8 +111,8 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
-// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica that is allowed.
-// With anyway, that may be an ejected one.
+// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica that is allowed. If
+// "anyway" is true, it may pick an ejected replica.
 func (s *Set) PickAmong(key string, allowed func(replica string) bool, anyway bool) (Choice, bool) {
 	q := query{set: s, now: s.b.now(), allowed: allowed, panics: anyway}
 	return q.choose(s.state.Load().all.pick(Policy(s.b.policy.Load()), key, &q))
@@ -124,7 +124,7 @@ func (s *Set) Ejected(replica string) bool {
 	return m != nil && m.health.ejected(s.b.now())
 }
 
-// Activity returns this process's calls under way at a replica, and its recent calls per second, in all sets together.
+// Activity returns this process's calls in flight at a replica, and its recent calls per second, in all sets together.
 func (s *Set) Activity(replica string) (calls int, rate float64) {
 	m := s.state.Load().all.find(replica)
 	if m == nil {

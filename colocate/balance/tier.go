@@ -2,7 +2,7 @@ package balance
 
 import "sync"
 
-// tier is an immutable group of replicas: either those in this process's zone, or all of them.
+// tier is an immutable group of replicas: either the replicas in this process's zone, or all of them.
 type tier struct {
 	candidates []candidate
 	byID       map[string]*member
@@ -79,8 +79,8 @@ func (t *tier) leastRequest(q *query) *member {
 	return first
 }
 
-// leastOfAll returns the member with the least load for its weight, or m if that is idle. Without load reports, any call under way
-// may make the next one wait. The search starts at a random member, so that processes break ties differently.
+// leastOfAll returns the member with the least load for its weight, or m if m is idle. Without load reports, any call in flight
+// may delay the next call. The search starts at a random member, so that processes break ties differently.
 func (t *tier) leastOfAll(m *member, q *query) *member {
 	if m.own.Load() == 0 {
 		return m

@@ -48,7 +48,7 @@ type position struct {
 	// event is the next step's input, which is kept until that step has fully answered. Once the chain has ended, it is the final
 	// event.
 	event *event.Event
-	first bool    // whether event is still the one from the request
+	first bool    // true while the chain still holds the request's original event
 	order []uint8 // indexes in slip.calls of the steps chosen so far; only used with Slip.Choose
 	scope string  // the steps' Idempotency-Keys are derived from this; "" if an older dispatcher sent the event
 
@@ -333,7 +333,7 @@ func reasonOf(res egress.Result) wire.Reason {
 func (c *chain) spill(reason wire.Reason) {
 	c.outcome.Kind, c.outcome.Reason, c.outcome.Step = wire.Spilled, reason, c.at
 	c.outcome.Order = c.order
-	c.outcome.Event = !c.first // send the event back only if it is not the one that the dispatcher sent us
+	c.outcome.Event = !c.first // send the event back only if it is not the event that the dispatcher sent us
 	c.entered = nil
 	if c.first {
 		c.event = nil

@@ -26,7 +26,7 @@ type Config struct {
 	// Names maps step names to ports in Allow. A named step can also be called without a slip, at a path that begins with its
 	// name. This is how the steps of a Knative Service are called.
 	Names map[string]uint16
-	// Ready has ports of Allow that must answer before the sidecar is ready: a GET of the path, or with "" a connection.
+	// Ready maps ports of Allow to paths that must answer a GET before the sidecar is ready. For an empty path, a connection suffices.
 	Ready map[uint16]string
 	// Certificate, if not nil, enables TLS. Plain HTTP is still served on the same port.
 	Certificate *tls.Certificate

@@ -242,7 +242,7 @@ func readHead(body io.Reader, length int64, inline int) (head []byte, more bool,
 	return head, len(head) > inline, err
 }
 
-// fields iterates over request headers without copying them. That is safe because event.FromHTTP copies what it keeps.
+// fields iterates over request headers without copying them. That is safe because event.FromHTTP copies the values that it keeps.
 type fields fasthttp.RequestHeader
 
 func (f *fields) all(yield func(string, string) bool) {

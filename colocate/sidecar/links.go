@@ -30,7 +30,7 @@ func (l *links) serve(s *spool) (string, error) {
 		}
 		l.base = "http://" + listener.Addr().String() + "/"
 		l.server.Handler, l.server.ReadHeaderTimeout, l.server.IdleTimeout = http.HandlerFunc(s.serveFile), headerTimeout, idleTimeout
-		l.served.Go(func() { _ = l.server.Serve(listener) }) // ends with close
+		l.served.Go(func() { _ = l.server.Serve(listener) }) // returns when the server is closed
 	}
 	return l.base, nil
 }

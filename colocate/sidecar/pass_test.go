@@ -92,7 +92,7 @@ func TestARequestWithoutASlipIsPassedOnAsItIs(t *testing.T) {
 	}
 }
 
-// A request with "Connection: close" must reach the step on a new connection. A reused one may close just as the event is
+// A request with "Connection: close" must reach the step on a new connection. A reused connection may close just as the event is
 // written. For a step that must not run twice, the event would then become a dead letter although the step never saw it.
 func TestARequestOnAConnectionOfItsOwnIsPassedOnInOne(t *testing.T) {
 	t.Parallel()
@@ -360,7 +360,7 @@ func TestALargeAnswerIsPassedOnInLargeParts(t *testing.T) {
 		if res.StatusCode != http.StatusOK || len(b) != size {
 			t.Errorf("got %d and %d bytes", res.StatusCode, len(b))
 		}
-		// Require an average of 16 KiB per write, not a full buffer, because each write forwards only what has arrived so far.
+		// Require an average of 16 KiB per write, not a full buffer, because each write forwards only the bytes received so far.
 		if n := w.n.Load() - before; n > size/(16<<10) {
 			t.Errorf("length %q: %d writes, of %d bytes on average", length, n, size/n)
 		}

@@ -20,7 +20,7 @@ import (
 // dataref is the attribute of CloudEvents' Dataref extension.
 const dataref = "dataref"
 
-// link returns the URL of a payload, as the steps see it: beneath base, or with "" as a file.
+// link returns the URL that steps get for a payload. It starts with the given base, or is a file URL if the base is "".
 func (f *file) link(base string) string {
 	if base != "" {
 		return base + f.name

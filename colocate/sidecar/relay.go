@@ -79,7 +79,7 @@ func (c *chain) abort() {
 	c.relay.early = nil
 }
 
-// marker is the position from which a chain can restart: the last one whose event was kept in full.
+// marker is the position from which a chain can restart: the last position whose event was kept in full.
 type marker struct {
 	position
 	ran int // number of steps that had run before this position

@@ -89,7 +89,7 @@ type Outcome struct {
 	Ran []Timing
 	// Moved is how much of the steps' time was spent transferring large data, with microsecond precision.
 	Moved time.Duration
-	// Referred has bit n set if the chain's call number n, from 0, got its data by reference.
+	// Referred has bit n set if call n of the chain, counting from 0, got its data by reference.
 	Referred uint64
 	// Order is set only with Slip.Choose. It lists the steps that answered, as indexes into Slip.Steps. For a Spilled chain, the
 	// last entry is the step at which it stopped.

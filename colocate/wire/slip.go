@@ -49,7 +49,7 @@ type Step struct {
 	Timeout time.Duration
 	// Reference means that payloads that are not in memory are passed to the step as files. The step may also answer with a file.
 	Reference bool
-	// HTTPLink makes such a reference an http URL on loopback. It requires Handshake.HTTPLinks.
+	// HTTPLink makes a payload reference an http URL on loopback. It requires Handshake.HTTPLinks.
 	HTTPLink bool
 	// TLS is true if the step's address is https. It is only set for sidecars that are themselves reached over TLS.
 	TLS bool

@@ -20,7 +20,7 @@ const coldStart = 250 * time.Millisecond
 
 var sleepingSteps = []string{"scan", "translate", "sign", "file"}
 
-// openSleepers starts steps that need coldStart after their first request, and writes two Sequences of them.
+// openSleepers starts steps that become ready coldStart after their first request, and writes two Sequences that use them.
 func (st *stage) openSleepers() error {
 	var b strings.Builder
 	for flow, wake := range map[string]string{"asleep": "false", "woken": "/healthz"} {
@@ -38,7 +38,7 @@ func (st *stage) openSleepers() error {
 				}
 				_, _ = io.Copy(w, r.Body) // the dispatcher notices a broken answer
 			})}
-			go func() { _ = s.Serve(l) }() // ends in strike
+			go func() { _ = s.Serve(l) }() // returns when stage.strike closes the server
 			st.sleepers = append(st.sleepers, s)
 			fmt.Fprintf(&b, "---\napiVersion: v1\nkind: Service\nmetadata: {name: %s-%s, annotations: {sidestep.dev/address: %q, sidestep.dev/wake: %q}}\n", name, flow, "http://"+l.Addr().String(), wake)
 			steps += fmt.Sprintf("  - ref: {apiVersion: v1, kind: Service, name: %s-%s}\n", name, flow)

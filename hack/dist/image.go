@@ -108,7 +108,7 @@ func (r *release) image(p program, base v1.Layer) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// base returns a layer with what a static binary needs: users, CA certificates and /tmp.
+// base returns a layer with the files that a static binary needs: users, CA certificates and /tmp.
 func (r *release) base() (v1.Layer, error) {
 	var roots bytes.Buffer
 	for root := range bundle.Roots() { // Mozilla's root certificates, at the version pinned in go.mod

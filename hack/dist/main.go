@@ -124,7 +124,7 @@ func (r *release) git(ctx context.Context, args ...string) (string, error) {
 	return strings.TrimSpace(out), err
 }
 
-// command runs a program in the checkout and returns what it prints.
+// command runs a program in the checkout and returns its output.
 func (r *release) command(ctx context.Context, env []string, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir, cmd.Env = r.root, append(os.Environ(), env...)
@@ -198,7 +198,7 @@ func renew(dir string) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	listed, _ := os.ReadFile(filepath.Join(dir, sums)) // without it, no file counts as a release's
+	listed, _ := os.ReadFile(filepath.Join(dir, sums)) // without the checksums, no file counts as part of a release
 	for _, f := range files {
 		name := f.Name()
 		ours := name == sums || name == "release-notes.md" || strings.HasPrefix(name, "sidestep") && strings.Contains(string(listed), " "+name+"\n")

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Report accumulates how a step's answers compare with those of its shadow, a service that gets copies of the step's events.
-// Create one with NewReport. It is safe for concurrent use.
+// Report accumulates how a step's answers compare with the answers of its shadow, a service that gets copies of the step's
+// events. Create a Report with NewReport. It is safe for concurrent use.
 type Report struct {
 	mu           sync.Mutex
 	counts       Counts

@@ -43,8 +43,8 @@ func Statuses() []Status { return []Status{Completed, Faulted, Unknown, Unfinish
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
-// CaughtLabel is "true" for a run with a Caught step. It is a label so that the index of labels finds such runs. It does not count
-// towards MaxLabels, and no label of a user can have its name.
+// CaughtLabel is "true" for a run with a Caught step. It is a label so that the index of labels finds such runs. It does not
+// count towards MaxLabels, and users cannot define a label with this name.
 const CaughtLabel = "sidestep.dev/caught"
 
 // OtherBranches is the Entry.Branch value that stands for all unfinished branches of the run.
@@ -66,7 +66,7 @@ type Entry struct {
 	// Seq orders the entries of a branch: the highest Seq determines the status. Ended breaks ties.
 	Seq int64 `json:"seq,omitempty"`
 
-	// ID, Source and Type are those of the sender's event.
+	// ID, Source and Type are copied from the sender's event.
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
@@ -81,7 +81,7 @@ type Entry struct {
 	Version    string `json:"version,omitempty"`
 	// Labels need to be in only one entry of the run.
 	Labels map[string]string `json:"labels,omitempty"`
-	// Labelled is when a task last set one of Labels, or zero. Of two values for a label, the later one counts.
+	// Labelled is when a task last set one of Labels, or zero. If a label is set twice, the later value wins.
 	Labelled time.Time `json:"labelled,omitzero"`
 	// Keep is how long the run is kept after its end.
 	Keep time.Duration `json:"keepNs,omitempty"`
@@ -125,7 +125,7 @@ const (
 	Answer     StepKind = "answer"      // a late answer arrived
 	Heard      StepKind = "heard"       // an event that the run was listening for arrived
 	Failed     StepKind = "failed"      // an expression failed in one of several racing branches; the others continue
-	Caught     StepKind = "caught"      // a catch took the task's error, and did not retry
+	Caught     StepKind = "caught"      // a catch clause handled the task's error, and did not retry
 	Recovered  StepKind = "recovered"   // the run resumed after a crash, which may have interrupted the task's call
 	Redriven   StepKind = "redriven"    // the run was resumed from its dead letter
 	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply destination
@@ -157,7 +157,7 @@ type Step struct {
 	Times int `json:"times,omitempty"`
 	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`
-	// Target is what was called, without credentials or query.
+	// Target is the call's destination, without credentials or query.
 	Target string `json:"target,omitempty"`
 	// Caller is set for a call to another flow. It is the key of that flow's stored answer, and must not be shown to users.
 	Caller string `json:"caller,omitempty"`
@@ -167,7 +167,7 @@ type Step struct {
 	Error   *Error `json:"error,omitempty"`
 	// Pod is the pod that got the call, if Sidestep chose it.
 	Pod string `json:"pod,omitempty"`
-	// ColdStart is the part of Took that the call waited for a pod to start.
+	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Pause is the delay until the next automatic retry, if there is one.
 	Pause time.Duration `json:"pauseNs,omitempty"`

@@ -56,7 +56,7 @@ type Summary struct {
 	// Ended is zero while the run is Unfinished. Updated is the end of its latest activation.
 	Ended   time.Time `json:"ended,omitzero"`
 	Updated time.Time `json:"updated"`
-	// Calls counts all attempts, and Retries those after a call's first attempt.
+	// Calls counts all attempts. Retries excludes each call's first attempt.
 	Calls   int `json:"calls"`
 	Retries int `json:"retries,omitempty"`
 	// Cursor is the position in the list. Pass it as Query.After to get the following runs.
@@ -76,7 +76,7 @@ func (s *Summary) Took() (_ time.Duration, known bool) {
 // Progress is the per-branch state that Summary.Add needs between calls. A Store saves it as JSON.
 type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
-	// Labelled has Entry.Labelled, in Unix microseconds, for the labels that have one.
+	// Labelled maps each label that a task has set to its Entry.Labelled time, in Unix microseconds.
 	Labelled map[string]int64 `json:"l,omitempty"`
 }
 

@@ -63,7 +63,7 @@ type Query struct {
 	// EndedSince and EndedUntil bound the run's end in the same way. An unfinished run matches neither.
 	EndedSince time.Time `json:"endedSince,omitzero"`
 	EndedUntil time.Time `json:"endedUntil,omitzero"`
-	// Labels must all match. If no run has a value such as 19.90, it is tried as the number 19.9.
+	// Labels must all match. A value such as 19.90 is retried as the number 19.9 if no run has the exact text.
 	Labels map[string]string `json:"labels,omitempty"`
 	// SlowerThan selects finished runs that took longer than this.
 	SlowerThan time.Duration `json:"slowerThanNs,omitempty"`
@@ -94,7 +94,7 @@ type Count struct {
 	Version    string `json:"version,omitempty"`
 }
 
-// Extent is how far back history reaches, and what it lacks.
+// Extent describes how far back history reaches, and its gaps.
 type Extent struct {
 	// Oldest is the start of the oldest run; zero if there is none.
 	Oldest time.Time `json:"oldest,omitzero"`

@@ -10,7 +10,7 @@ import (
 )
 
 // knownVersion is the prefix of the server versions whose source this package was written against. Before changing it, recheck
-// what the other files assume about the server. Shared syncs require an exact version; see powerCutVersions.
+// the other files' assumptions about the server. Shared syncs require an exact version; see powerCutVersions.
 const knownVersion = "2.15."
 
 // reach calls the given function, which may access the server's private fields. reach returns an error if the server's version or

@@ -72,7 +72,7 @@ type brokers struct {
 	// behind mirrors len(state.behind) for the metrics: the number of namespaces that other processes have moved to another backend.
 	behind  atomic.Int64
 	leaving singleflight.Group // deduplicates concurrent calls of leaveTombstone
-	// complained is when run last logged a failed move.
+	// complained is the last time that a failed move was logged.
 	complained time.Time
 }
 
@@ -98,7 +98,7 @@ func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *
 func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	if err := b.openWanted(ctx); err != nil {
-		// Stay on the former backends while a new one is away, as a running process does.
+		// Stay on the former backends while a new backend is down, as a running process does.
 		former := b.state.withFormerBackends(c)
 		if former == nil || !errors.Is(err, backend.ErrUnavailable) || b.activate(ctx, former) != nil {
 			return err
@@ -111,7 +111,7 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
 			// Fail if the log cannot do without this backend. An unordered log can start while a former backend is down, because
-			// new events are allowed to overtake the ones stored there.
+			// new events are allowed to overtake the events stored there.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}

@@ -82,7 +82,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		},
 	}
 	p.claims, err = payloadstores.Open(ctx, url, config)
-	// Stay on the former store while a new one is away, as a running process does. p.follow tries again.
+	// Stay on the former store while the new store is down, as a running process does. p.follow tries again.
 	if known := p.state.ClaimStores; err != nil && !errors.Is(err, payloadstores.ErrURL) && p.files != nil && len(known) > 0 && known[0] != url {
 		p.pending = p.set
 		p.claims, err = payloadstores.Open(ctx, known[0], config)

@@ -343,7 +343,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	return held, err
 }
 
-// drop deletes what remains of a removed flow: the given channels and subscriptions, and their events.
+// drop deletes the remains of a removed flow: the given channels and subscriptions, and their events.
 func (l *reconciler) drop(ctx context.Context, flow string, held []removal) error {
 	stay, err := l.remove(ctx, held, func(removal) bool { return true })
 	if err != nil {

@@ -22,7 +22,7 @@ func (w *world) keptNow(reason string) float64 {
 	return gaugeOf(w.t, w.l.tally.gauge, reason)
 }
 
-// restart simulates a restart, after which the reconciler knows only what is in the state file.
+// restart simulates a restart, after which the reconciler knows only the contents of the state file.
 func (w *world) restart() {
 	w.t.Helper()
 	w.l.mu.Lock()

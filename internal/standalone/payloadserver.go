@@ -59,7 +59,7 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// payloadsOf returns the name of the tombstone that says that a store is not on a backend. No namespace has such a name.
+// payloadsOf returns the tombstone name that marks a payload store as being on another backend. It cannot clash with a namespace.
 func payloadsOf(url string) string {
 	id, _ := payloadstores.ID(url) // NeedsNATS has parsed the URL
 	return "payloads of " + id
@@ -79,7 +79,7 @@ func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores [
 	return err
 }
 
-// checkPayloadServer keeps a new process from creating an empty bucket on the backend, while the others use the former server.
+// checkPayloadServer keeps a new process from creating an empty bucket on the backend, while other processes use the former server.
 func (b *brokers) checkPayloadServer(ctx context.Context, url string) error {
 	id := backends.SpecOf(b.active.Load(), manifest.BackendNATS).ID()
 	if !payloadstores.NeedsNATS(url) || len(b.state.ClaimStores) > 0 || b.swap.Member(id) == nil {

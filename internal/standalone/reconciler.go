@@ -214,7 +214,7 @@ func (l *reconciler) ensureChannel(ctx context.Context, c *channel.Channel) erro
 }
 
 // oldest returns when the oldest unacked record of a namespace was stored, or zero if there is none. It includes side logs, such
-// as those of dead letters.
+// as dead letter logs.
 func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, error) {
 	l.mu.Lock()
 	channels, since := l.state.Table.Channels, maps.Clone(l.state.Since)

@@ -295,7 +295,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 }
 
 // remove deletes the given channels and subscriptions from the table and the backend, and returns how many were not deleted.
-// Those for which drop() returns true are deleted even if they have events. A flow that cannot be deleted completely is put back.
+// Items for which drop() returns true are deleted even if they have events. A flow that cannot be deleted completely is put back.
 func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
 		return 0, nil

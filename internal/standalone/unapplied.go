@@ -22,7 +22,7 @@ type unapplied struct {
 	versions flows.Unapplied
 }
 
-// open loads the versions that an earlier process left in dir. The file is not synced, so a damaged one is ignored.
+// open loads the versions that an earlier process left in dir. The file is not synced, so a damaged file is ignored.
 func (u *unapplied) open(dir string) {
 	u.path = filepath.Join(dir, unappliedFile)
 	if b, err := os.ReadFile(u.path); err != nil || json.Unmarshal(b, &u.versions) != nil || u.versions == nil {

@@ -164,7 +164,7 @@ func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) 
 	}
 }
 
-// concerns reports whether a change to the named file affects the manifests. Unrelated files must be ignored, because one that
+// concerns reports whether a change to the named file affects the manifests. Unrelated files must be ignored, because a file that
 // changes constantly, such as a log file, would keep resetting the debounce timer.
 func (w *watcher) concerns(name string) bool {
 	name = filepath.Clean(name)

@@ -34,7 +34,7 @@ const (
 // choiceAttribute must equal channel.ChoiceAttribute.
 const choiceAttribute = "answer"
 
-// InTable returns the kinds of trap that the configuration alone reveals, which are those that Has can detect.
+// InTable returns the kinds of trap that the configuration alone reveals. Has detects these kinds.
 func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost, PerPodIgnored} }
 
 // Has reports whether the configuration of s has a trap of kind k.

@@ -14,7 +14,7 @@ const MetadataKey = "sidestep.dev/webhook"
 // SecretKey is the entry within a Secret that holds the signing key.
 const SecretKey = "secret"
 
-// PreviousKey is the optional entry that holds a second signing key, while one replaces the other.
+// PreviousKey is the optional entry that holds a second signing key during a key rotation.
 const PreviousKey = "previous"
 
 // The supported signature schemes.

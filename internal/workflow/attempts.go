@@ -37,8 +37,8 @@ type tapedAttempts struct {
 	Refresh bool `json:"refresh,omitempty"`
 }
 
-// Refresh makes the next Advance compute e again if e contains a time that is over a second old, and reports whether it will. e
-// must not be in flight. A call that a server may have seen stays as it is, because it keeps its idempotency key.
+// Refresh reports whether e contains a timestamp that is over a second old. If so, the next Advance recomputes e. e must not be
+// in flight. A call that a server may have seen is never refreshed, because it keeps its idempotency key.
 func (r *Run) Refresh(e *Effect) bool {
 	f := e.frame
 	f.stale = f.Dated != 0 && r.now.Sub(f.Dated.time()) > time.Second && f.Attempts == nil && !f.Unsure

@@ -6,7 +6,7 @@
 //	                                    '---- Deliver ----'
 //
 // Advance runs tasks until every branch is blocked. It lists all pending effects (requests and events to send), so the caller
-// starts the new ones and cancels those that are no longer listed. Between any two calls, a Run can be serialized with Save and
+// starts the new effects and cancels any that are no longer listed. Between any two calls, a Run can be serialized with Save and
 // loaded with Restore without changing its result.
 //
 // A Run is a tree of frames. Each frame is a position in a task list and holds the progress of the task at that position. Advance

@@ -198,7 +198,7 @@ func isSegment(text string) bool { return text != "" && text != "." && text != "
 // escapeValue escapes a text for any part of a URL.
 func escapeValue(text string) string { return strings.ReplaceAll(url.QueryEscape(text), "+", "%20") }
 
-// replaceVariables replaces each {name} in a URI by what the callback returns for that name.
+// replaceVariables replaces each {name} in a URI by the callback's result for that name.
 func replaceVariables(uri string, value func(name string, inQuery bool) (string, error)) (string, error) {
 	if !strings.Contains(uri, "{") {
 		return uri, nil

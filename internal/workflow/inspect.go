@@ -30,7 +30,7 @@ func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 }
 
 // frameAt descends from task t and its frame f towards path, and returns the innermost frame that it finds. In a parallel loop it
-// prefers an iteration that is not waiting for anything, because that is the one that failed.
+// prefers an iteration that is not waiting for anything, because that is the iteration that failed.
 func frameAt(t *task, f *frame, path string) *frame {
 	found := f
 	for i, child := range f.Children {

@@ -12,8 +12,8 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// cost is an upper estimate of what an operation needs: its steps, the bytes that its result may retain, and the scratch bytes
-// that it uses only while it runs.
+// cost is an upper estimate of the resources that an operation needs: its steps, the bytes that its result may retain, and the
+// scratch bytes that it uses only while it runs.
 type cost struct{ steps, bytes, scratch int }
 
 func (c cost) plus(d cost) cost {

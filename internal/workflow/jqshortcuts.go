@@ -222,7 +222,8 @@ func (m *meter) list(number, source, candidates any) any {
 	return candidates
 }
 
-// owner tracks the objects that a jq reduce may modify in place: those that the reduce created, and that occur only once in its state.
+// owner tracks the objects that a jq reduce may modify in place. The reduce must have created them, and each must occur only once
+// in its state.
 type owner struct {
 	meter  *meter
 	owned  map[unsafe.Pointer]bool

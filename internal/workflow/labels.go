@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// LabelsKey is the key in the metadata of the document or of a task that defines labels, by which users can search for runs.
+// LabelsKey is the metadata key under which a document or task defines labels. Users can search for runs by label.
 const LabelsKey = "sidestep.dev/labels"
 
 const maxLabels = 8
@@ -64,8 +64,8 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	root.label(r.program.labels, r.state.Root.Raw, set)
 }
 
-// label evaluates labels, even if set is nil, so that a run takes the same steps with and without history. A label must never fail
-// a run, so it is skipped if its expression fails or does not return a string, number or boolean.
+// label evaluates labels, even if the callback is nil, so that a run takes the same steps with and without history. A label must
+// never fail a run, so it is skipped if its expression fails or does not return a string, number or boolean.
 func (at *activation) label(labels []label, of *value, set func(name, value string)) {
 	for _, l := range labels {
 		made, exceeded := at.meter.made, at.meter.exceeded
@@ -76,6 +76,6 @@ func (at *activation) label(labels []label, of *value, set func(name, value stri
 			}
 			set(l.name, text)
 		}
-		at.meter.made, at.meter.exceeded = made, exceeded // neither the result's memory nor a limit that it hit outlasts the label
+		at.meter.made, at.meter.exceeded = made, exceeded // restore the meter, so that the label's memory and exceeded limits do not affect the run
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // A loop that changes one field of a large value must not measure the whole value in every iteration. So a run caches the sizes
-// of large parts and only adds up what is new. It takes a census (a full measurement) only when that sum nears a limit.
+// of large parts and only adds up the new parts. It takes a census (a full measurement) only when that sum nears a limit.
 
 // ledger tracks the size of a run's data.
 type ledger struct {

@@ -7,7 +7,7 @@ import (
 )
 
 // The "size" of data, which MaxData limits, is close to its length as JSON. Its memory can be far larger: {"":0} takes 400 bytes.
-// The functions below are upper estimates of what Go allocates.
+// The functions below are upper estimates of the memory that Go allocates.
 
 func keyBytes(length int) int  { return length + length/4 + 8 }
 func textBytes(length int) int { return 16 + keyBytes(length) }
@@ -132,7 +132,7 @@ func (r *Run) enter(bytes int) {
 }
 
 // tidy frees memory that substrings and sublists keep alive, by copying the run's values and the given values. It does so only if
-// they may retain more than twice what they need, plus the given slack in bytes.
+// they may retain more than twice the memory that they need, plus the given slack in bytes.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return

@@ -18,7 +18,7 @@ type GiveWay func(Pause) (goOn bool)
 
 // Pause describes a computation that is yielding the CPU.
 type Pause struct {
-	// Memory estimates the bytes held during the pause. It excludes what was allocated after acquiring the Gate.
+	// Memory estimates the bytes held during the pause. It excludes memory allocated after acquiring the Gate.
 	Memory int
 	// Await, if not nil, must be called during the pause. It blocks until the Gate is acquired.
 	Await func()

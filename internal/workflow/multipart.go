@@ -33,7 +33,7 @@ type uploadPart struct {
 	file    *File // if set, replaces content
 }
 
-// partRule is what an OpenAPI document specifies for a multipart part. With the zero value, the type is inferred from the data.
+// partRule is an OpenAPI document's rule for a multipart part. With the zero value, the type is inferred from the data.
 type partRule struct {
 	contentType      string
 	isFile, isObject bool

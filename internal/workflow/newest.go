@@ -21,10 +21,10 @@ type Move struct {
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// MoveTo migrates the run to the definition p. Tasks are matched by their own names and those of their enclosing tasks. A task
-// that has changed is restarted, unless it already has a result or its nested tasks are in progress.
+// MoveTo migrates the run to the definition p. Tasks are matched by their own names and the names of their enclosing tasks. A
+// task that has changed is restarted, unless it already has a result or its nested tasks are in progress.
 //
-// On error the run is unchanged. On success its Effects become invalid, and the next Advance returns new ones with the same keys.
+// On error the run is unchanged. On success its Effects become invalid, and the next Advance returns new Effects with the same keys.
 func (r *Run) MoveTo(p *Program, how Move) error {
 	if p.Text != r.program.Text {
 		m, root := mover{how, sameField(object(r.program.definition)["use"], object(p.definition)["use"], "authentications")}, r.state.Root.forMove()

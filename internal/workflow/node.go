@@ -35,7 +35,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// distinct sorts the problems and drops duplicates. Those arise because a reusable part is compiled at every reference to it.
+// distinct sorts the problems and drops duplicates, which arise because a reusable part is compiled at every reference to it.
 func (ps Problems) distinct() Problems {
 	slices.SortFunc(ps, func(a, b Problem) int {
 		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))

@@ -2,7 +2,7 @@ package workflow
 
 import "strings"
 
-// secretParameters splits an OpenAPI call's parameters into those that read no secret and those that do. Either may be nil.
+// secretParameters splits an OpenAPI call's parameters by whether they read a secret. Either result may be nil.
 func (c *compiler) secretParameters(n node) (open, secret template) {
 	if !n.given {
 		return nil, nil

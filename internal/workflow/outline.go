@@ -16,7 +16,7 @@ type Outlined struct {
 	Path, Name string
 	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".
 	Parent, List string
-	// Kind is the type of the task, such as "call" or "for". Calls is what a call task calls: a protocol or a function.
+	// Kind is the type of the task, such as "call" or "for". Calls is the target of a call task: a protocol or a function.
 	Kind, Calls string
 	// Conditional is set if the task has an "if", Competes if it is a fork whose branches race, and Retries if its catch retries.
 	Conditional, Competes, Retries bool

@@ -12,8 +12,8 @@ import (
 // maxPattern is the maximum number of instructions in a compiled regular expression.
 const maxPattern = 100_000
 
-// pattern holds the estimated cost of a regular expression that is not compiled yet. A short one can be expensive: (?:text){1000}
-// expands to 1,000 copies of text.
+// pattern holds the estimated cost of a regular expression that is not compiled yet. A short expression can be expensive:
+// (?:text){1000} expands to 1,000 copies of text.
 type pattern struct {
 	// runnable is the text to compile.
 	runnable string

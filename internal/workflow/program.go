@@ -42,14 +42,14 @@ type Program struct {
 	EnvTraps []Place
 	// Slips locates other values that are valid but probably mistakes. Each Name holds the reason and a fix.
 	Slips []Place
-	// IfUnrepeatable holds, by target, a trap like those of CatchTraps that applies if the target's calls must not be repeated.
+	// IfUnrepeatable holds further CatchTraps, keyed by target. Each applies only if its target's calls must not be repeated.
 	IfUnrepeatable map[string]Place
 
 	root       *task
 	tasks      []*task // all tasks, in source order
 	definition any
 	labels     []label
-	labelNames []string // also those of tasks
+	labelNames []string // includes the labels of tasks
 	memory     int
 
 	unrepeatableBranch bool
@@ -193,7 +193,7 @@ func (c *compiler) document(n node) {
 	c.declareEnv(n.get("metadata").get(EnvKey))
 }
 
-// use checks the entries of the "use" section, including those that no task refers to.
+// use checks the entries of the "use" section, including entries that no task refers to.
 func (c *compiler) use(n node) {
 	n.only("authentications", "errors", "functions", "retries", "timeouts", "secrets", "extensions", "catalogs")
 	c.declareSecrets(n.get("secrets"))
@@ -202,7 +202,7 @@ func (c *compiler) use(n node) {
 	for _, entry := range n.get("functions").members() {
 		c.function(entry)
 	}
-	c.variables = []string{anyVariable} // accept any variable below, because what is in scope depends on the task that uses the entry
+	c.variables = []string{anyVariable} // accept any variable below, because the scope depends on the task that uses the entry
 	for _, entry := range n.get("authentications").members() {
 		c.login(entry)
 	}

@@ -118,8 +118,8 @@ func (p *Replayer) advance() {
 	}
 }
 
-// replaceMail replaces the run's new signals (late answers and events) with the recorded ones, so that the replay sees what the
-// original run saw. Signals that are not in the recording are kept in tape.unseen.
+// replaceMail replaces the run's new signals (late answers and events) with the recorded signals, so that the replay sees the
+// same input as the original run. Signals that are not in the recording are kept in tape.unseen.
 func (p *Replayer) replaceMail() {
 	r, t := p.Run, &p.Run.tape
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {

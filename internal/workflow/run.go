@@ -21,7 +21,7 @@ type Run struct {
 	Took func(task string, l *Mail)
 	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
 	Lost func(task string, fault *Error)
-	// Caught, if not nil, is called when a catch takes a task's error and does not retry.
+	// Caught, if not nil, is called when a catch clause handles a task's error and does not retry.
 	Caught func(task string, fault *Error)
 	// Labelled, if not nil, is called with each label of a task that completes.
 	Labelled func(name, value string)
@@ -178,7 +178,7 @@ type activation struct {
 	rawOutput, output *value
 }
 
-// scope is what a task inherits from its enclosing tasks.
+// scope is the state that a task inherits from its enclosing tasks.
 type scope struct {
 	// key identifies this execution of the task: its path from the root, with the iteration of each enclosing loop and try. It is
 	// the same after a crash, regardless of the order in which branches ran.

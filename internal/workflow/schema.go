@@ -105,7 +105,7 @@ func lastCause(err error) string {
 	return shorten(err.Error())
 }
 
-// lastLeaf returns the cause whose location sorts last, because the library lists causes in the order of a map.
+// lastLeaf returns the cause whose location sorts last, because the library lists causes in random map order.
 func lastLeaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	last := e
 	for i, cause := range e.Causes {

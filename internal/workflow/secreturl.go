@@ -85,7 +85,7 @@ func (r *resolution) resolveURL(uri *expression) error {
 	for _, name := range uri.secrets {
 		for _, secret := range r.secrets[name] {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))
-			// Do not mask a value that may be in the URL by chance: a very short one, or one that the expression itself contains.
+			// Do not mask a value that may be in the URL by chance, because it is very short or appears in the expression itself.
 			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) {
 				r.Mask.addPartOfURL(secret)
 				found = true

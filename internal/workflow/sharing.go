@@ -10,8 +10,8 @@ import (
 	"unsafe"
 )
 
-// jq copies only what it changes, so the values of a run share most of their lists, objects and strings. This file makes sure
-// that a shared part counts only once towards the run's size, and stays shared when the run is copied or stored.
+// jq copies only the parts that it changes, so the values of a run share most of their lists, objects and strings. This file
+// makes sure that a shared part counts only once towards the run's size, and stays shared when the run is copied or stored.
 
 // identity identifies a list, object or string by its memory address. Holding an identity keeps the data alive.
 type identity struct {
@@ -105,7 +105,7 @@ func cloneTop(data any) any {
 }
 
 // To preserve sharing, a saved run lists its "repeats": JSON nodes that are the same in memory as an earlier node. Nodes are
-// numbered in the order in which they are written, skipping those inside a repeat. Each repeat is stored as two varints: its
+// numbered in the order in which they are written, skipping the nodes inside a repeat. Each repeat is stored as two varints: its
 // distance from the previous repeat, and the number of the earlier node.
 
 // folding finds the shared parts of a run's values when the run is saved.

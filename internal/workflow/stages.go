@@ -11,16 +11,16 @@ type Stage struct {
 	StageID
 	// Target is the target or flow that the stage calls. Origin is the scheme and host of a "call: http", if they are fixed.
 	Target, Origin string
-	// Wait is the length of a fixed wait. Open is set if nobody knows when the stage ends, and Limited if it begins with a queue.
+	// Wait is the length of a fixed wait. Open is set if the stage's duration is unpredictable. Limited is set if it may queue first.
 	Wait          time.Duration
 	Open, Limited bool
-	// Inner holds the first stages of the lists that run inside this stage, side by side. The stage ends with the last of them, or
-	// with the first if they Compete, or at once if it is Detached. A stage that Repeats runs its list once for each item.
+	// Inner holds the first stage of each task list that runs concurrently inside this stage. Normally the stage ends when all
+	// lists have ended. With Compete it ends when any list ends, and with Detached at once. With Repeats it runs its list once per item.
 	Inner                      []*Stage
 	Compete, Detached, Repeats bool
 	// Next holds the stages that may follow, of which a run takes one. nil stands for the end of the list.
 	Next []*Stage
-	// Outer is the stage that this one is inside of, and Branch its index in Outer.Inner. A catch has the Branch of its try.
+	// Outer is the enclosing stage, and Branch is the index of this stage's list in Outer.Inner. A catch has the same Branch as its try.
 	Outer  *Stage
 	Branch int
 }

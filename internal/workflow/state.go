@@ -77,7 +77,7 @@ type frame struct {
 	Conflict moment `json:"conflict,omitempty"`
 	// LimitKey is the key under which the call counts against the task's Limit. It is evaluated together with Arguments.
 	LimitKey string `json:"limitKey,omitempty"`
-	// Dated is when Arguments were evaluated, if they depend on the time. stale makes the next Advance evaluate them again.
+	// Dated is when Arguments were evaluated, if they depend on the time. Setting "stale" makes the next Advance evaluate them again.
 	Dated moment `json:"dated,omitempty"`
 	stale bool
 	// Attempts is nil until an attempt has failed.

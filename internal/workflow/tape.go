@@ -53,7 +53,7 @@ func (f *frame) timers() timers {
 // Record turns recording on or off, and clears the tape.
 func (r *Run) Record(on bool) { r.tape = tape{on: on} }
 
-// TakeTape returns what has been recorded since the last call.
+// TakeTape returns the inputs recorded since the last call.
 func (r *Run) TakeTape() []byte {
 	data := r.tape.data
 	r.tape.data = nil

@@ -163,7 +163,7 @@ func (v *validation) anyType(s *jsonschema.Schema, data any) *mismatch {
 		return nil
 	}
 	check, price := s.Format.Validate, cost{steps: len(text) / 16}
-	if s.Format.Name == "regex" { // replace the library's check, which compiles the pattern, with one that only parses it
+	if s.Format.Name == "regex" { // replace the library's check, which compiles the pattern, with a check that only parses it
 		check, price = func(any) error { _, err := parsePattern(text); return err }, parsingPattern(text)
 	}
 	if price.bytes > patternBytes {

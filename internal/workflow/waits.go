@@ -13,7 +13,7 @@ import (
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name identifies what is awaited. For an answer, it is the name passed to Run.Promise. For an event, it is from Filter.Names.
+	// Name identifies the awaited signal. For an answer, it is the name passed to Run.Promise. For an event, it is from Filter.Names.
 	Name string
 	// Task is the path of the task that waits.
 	Task string
@@ -148,7 +148,7 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail discards buffered answers and events that have expired or exceed the limits. It keeps those no task has seen yet.
+// dropMail discards buffered answers and events that have expired or exceed the limits. Each stays until a task has seen it.
 func (r *Run) dropMail() {
 	count, size := 0, 0
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {

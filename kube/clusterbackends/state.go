@@ -13,7 +13,7 @@ import (
 )
 
 // StateName is the name of the ConfigMap that holds the configuration in effect. Only the controller writes it. It gives all
-// processes the same configuration, even those that start while config-sidestep is invalid or names an unreachable server. The
+// processes the same configuration, even if they start while config-sidestep is invalid or names an unreachable server. The
 // placement of each channel's log is stored separately, in the channel's status.
 const StateName = "sidestep-state"
 
@@ -30,9 +30,9 @@ type State struct {
 	Config manifest.Config `json:"config"`
 	// Homes names the backends on which new logs are created, and to which existing logs move.
 	Homes backends.Homes `json:"homes"`
-	// Wanted has the Homes of a newer config-sidestep, while that cannot be put into effect. Only a metric uses it.
+	// Wanted holds the Homes of a newer config-sidestep that cannot be applied yet. Only a metric uses it.
 	Wanted *backends.Homes `json:"wanted,omitempty"`
-	// Backends holds the backends in Config and any earlier ones that still have logs, keyed by ID.
+	// Backends holds the backends in Config and any earlier backends that still have logs, keyed by ID.
 	Backends map[string]backends.Spec `json:"backends"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
 	// ClaimSecrets names the Secrets of the stores that have one.

@@ -26,7 +26,7 @@ type share struct {
 	upTo                int
 	headers             []event.Attribute
 	servers, activators []*peer          // activators are the fallback for when none of the pods in servers is usable
-	groups              []*servers.Group // choose among servers, and then among activators
+	groups              []*servers.Group // tried in order: the group of servers, then the group of activators
 }
 
 // peer is the address of a pod or an activator. It may serve several revisions.

@@ -30,7 +30,7 @@ type endpoints struct {
 	pods      bool   // the addresses are the revision's pods, never activators
 	ready     bool   // an endpoint is ready, with whatever protocol
 	addresses []string
-	names     map[string]string // of the pods, by IP address
+	names     map[string]string // pod names, keyed by IP address
 }
 
 // httpPortName is the name of the port for HTTP/1.1 in the EndpointSlices of revisions.

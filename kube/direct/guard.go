@@ -99,7 +99,7 @@ func (r *Router) Respect(g Guard) {
 	r.markDirty()
 }
 
-// guarded returns the KIngresses. It sets the barred field of those whose gateway must not be bypassed.
+// guarded returns the KIngresses. It sets the barred field of each KIngress whose gateway must not be bypassed.
 func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	if g == nil {
 		return all

@@ -22,7 +22,7 @@ type traffic struct {
 	noWake           bool
 }
 
-// trafficOf reads any KIngress, also one whose hosts must be called through the gateway. It skips the routes for tag headers.
+// trafficOf reads any KIngress, even if its hosts must be called through the gateway. It skips the routes for tag headers.
 func trafficOf(u *unstructured.Unstructured) (all []traffic) {
 	var s spec
 	if text, err := json.Marshal(u.Object["spec"]); err != nil || json.Unmarshal(text, &s) != nil {
@@ -80,8 +80,8 @@ func (r *Router) scales(o *objects) map[string]channel.Scale {
 	return all
 }
 
-// activators returns an activator for each of the revisions, or none if events for the host go through the gateway. All dispatchers
-// pick the same one, because the autoscaler would add up the first requests of two activators.
+// activators returns an activator for each of the revisions, or none if events for the host go through the gateway. All
+// dispatchers pick the same activator, because the autoscaler would add up the first requests of two activators.
 func (r *Router) activators(host string, revisions []string) (all []egress.Activator) {
 	t := r.table.Load()
 	if t == nil {

@@ -16,24 +16,24 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// StandIns says which Knative Services run the steps of others. It is immutable.
+// StandIns lists the stand-ins: Knative Services that run the steps of other Knative Services. It is immutable.
 //
-// A stand-in is used for all its steps or for none. Calling it goes around the steps' gateway, so each step must meet the
-// conditions that a direct call has for its KIngress.
+// A stand-in is used for all its steps or for none. Calling it bypasses the steps' gateway, so each step's KIngress must meet the
+// conditions for direct calls.
 type StandIns struct {
 	// Map has the stand-ins that are used, and the Services that they stand in for.
 	Map colocate.Map
-	// Unused says why a stand-in is not used, by its "namespace/name".
+	// Unused maps the "namespace/name" of each unused stand-in to the reason.
 	Unused map[string]string
 	// Steps has an entry for each host of a step that is a Knative Service.
 	Steps map[string]KnativeStep
 }
 
-// KnativeStep is what StandIns knows about a step. Fields that do not apply are empty.
+// KnativeStep describes a step's stand-in. Fields that do not apply are empty.
 type KnativeStep struct {
 	StandIn string // the host of the stand-in that is used
 	Unused  string // why its stand-in is not used
-	Apart   string // why it can have none
+	Apart   string // why the step cannot have a stand-in
 }
 
 // standInFacts is the part of a KIngress that only stand-ins need.
@@ -49,8 +49,8 @@ func standInFactsOf(u *unstructured.Unstructured) standInFacts {
 	return standInFacts{said[standin.Annotation], string(route.UID), cmp.Or(said[pods.ColocateAnnotation], "true") != "true"}
 }
 
-// TellStandIns has changed called whenever the stand-ins change. meshed reports whether calls of a namespace's Knative Services
-// pass a mesh. Call it before Run.
+// TellStandIns registers a callback for changes to the stand-ins, and must be called before Run. The function "meshed" reports
+// whether calls to a namespace's Knative Services pass through a mesh.
 func (r *Router) TellStandIns(meshed func(namespace string) bool, changed func(was, now *StandIns)) {
 	r.meshed, r.standInsChanged = meshed, changed
 }
@@ -67,7 +67,7 @@ func (r *Router) setStandIns(now *StandIns) {
 	}
 }
 
-// withStandIns updates the stand-ins, and adds theirs to the hosts of the steps, so that they are called directly too.
+// withStandIns updates the stand-ins, and adds their hosts to the given set, so that stand-ins are called directly too.
 func (r *Router) withStandIns(all *objects, g Guard, hosts map[string]bool) map[string]bool {
 	if r.standInsChanged == nil {
 		return hosts
@@ -92,7 +92,7 @@ type standInFinder struct {
 	meshed    func(namespace string) bool
 }
 
-// hosts returns the names of a Knative Service, the full one first. Those of its tags lead to other revisions, and are left out.
+// hosts returns a Knative Service's host names, the full name first. It omits the hosts of tags, which lead to other revisions.
 func (f *standInFinder) hosts(namespace, name string) []string {
 	base := name + "." + namespace
 	return []string{base + ".svc." + f.domain, base + ".svc", base}
@@ -119,7 +119,7 @@ func (f *standInFinder) find(called map[string]bool) *StandIns {
 		switch err := f.check(in, claims[key], claimed); {
 		case err == nil:
 			state.StandIn = f.use(&out.Map, in, claims[key])
-		case !errors.Is(err, errNotReady): // that passes by itself
+		case !errors.Is(err, errNotReady): // errNotReady is temporary, so it is not reported
 			state.Unused = fmt.Sprintf("%s is not used, and its steps are called one by one: %v. Run \"sidestep colocate\" again, or delete it", in.name, err)
 			out.Unused[key] = state.Unused
 		}
@@ -190,7 +190,7 @@ func (in *ingress) leadsOnlyTo(host, revision string) bool {
 	})
 }
 
-// SkipsActivator reports whether calls of a host go past Serving's activator, straight to the pods.
+// SkipsActivator reports whether calls to a host bypass Serving's activator and go straight to the pods.
 func (r *Router) SkipsActivator(host string) bool {
 	t := r.table.Load()
 	return t != nil && slices.ContainsFunc((*t)[host], func(p path) bool { return len(p.shares[0].activators) > 0 })

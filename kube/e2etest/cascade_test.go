@@ -26,7 +26,7 @@ spec:
 }
 
 // newCascade chains three Triggers on a Sidestep Broker. The client sends the type "test", step a replies with the type "a", step
-// b replies with the type "b", and the collector receives those.
+// b replies with the type "b", and the collector receives b's replies.
 func newCascade(t *testing.T) *flow {
 	t.Helper()
 	s := newScene(t)

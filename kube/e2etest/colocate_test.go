@@ -14,7 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// ordinary applies a Knative Service with environment, probes and a volume. It needs 3 s to start, and adds mark to an event's way.
+// ordinary applies a Knative Service with environment, probes and a volume. It needs 3 s to start, and adds the given mark to an
+// event's path.
 func (s *scene) ordinary(name, mark string) {
 	s.t.Helper()
 	s.apply(fmt.Sprintf(`
@@ -37,12 +38,12 @@ spec:
 `, name, image, mark, bare))
 }
 
-// median returns the median time from the post to the end, of at least n events that are not among those before.
+// median returns the median end-to-end latency of at least n new events. It ignores the events that were already collected.
 func (f *flow) median(before collected, n int) time.Duration {
 	f.t.Helper()
 	var took []time.Duration
 	await.For(f.t, "events to measure", func() bool {
-		time.Sleep(2 * time.Second) // asking more often would disturb them
+		time.Sleep(2 * time.Second) // more frequent polling would disturb the measurement
 		took = nil
 		for id, a := range f.collected().Came {
 			if before.Came[id].Times == 0 {

@@ -171,8 +171,8 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
-	// Check the pause only if the older release supports pausing. Pausing shipped together with partitions, so look for those in
-	// the manifest.
+	// Check the pause only if the older release supports pausing. Pausing shipped together with partitions, so look for
+	// partitions in the manifest.
 	if releaseHas(t, olderFile, "partitions:") {
 		if s.got("paused", ids[:1]) == nil {
 			t.Error("the older release has called a paused step")

@@ -73,7 +73,7 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 }
 
 // newMeshService builds a namespace's meshService. It must match config/300-admission.yaml, which lets the controller create only
-// this Service and those of channels.
+// this Service and the Services of channels.
 func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Service {
 	tcp := "tcp" // declare plain TCP, because in HTTP mode Istio's proxy would delay the sidecar's heartbeats
 	return &corev1.Service{

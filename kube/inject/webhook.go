@@ -68,7 +68,7 @@ func (w *Webhook) failed(r *admission.Request, err error) admission.Response {
 	return admission.Allowed("").WithWarnings("Sidestep: the pod gets no sidecar: " + err.Error())
 }
 
-// difference returns a JSON patch between two pods. Neither has the fields that our Pod type lacks, so the patch leaves those alone.
+// difference returns a JSON patch between two pods. Fields unknown to our Pod type are in neither pod, so the patch leaves them alone.
 func difference(was, is *corev1.Pod) ([]jsonpatch.Operation, error) {
 	a, err := json.Marshal(was)
 	if err != nil {

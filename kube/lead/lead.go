@@ -93,7 +93,7 @@ func (l *Leads) Run(ctx context.Context) {
 
 // contest keeps trying to acquire Lease i, and holds it for as long as it can.
 func (l *Leads) contest(ctx context.Context, i int) {
-	quiet := logr.NewContext(ctx, logr.Discard()) // silence client-go's elector, because the lock below logs what matters
+	quiet := logr.NewContext(ctx, logr.Discard()) // silence client-go's elector, because the lock below logs the important events
 	lock := &lease{ctx: ctx, logger: l.Logger, Interface: &resourcelock.LeaseLock{
 		LeaseMeta:  metav1.ObjectMeta{Namespace: l.Namespace, Name: Name(i)},
 		Client:     l.API,

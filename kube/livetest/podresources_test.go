@@ -19,7 +19,7 @@ func cpuAndMemory(cpu, memory string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory)}
 }
 
-// The API server accepts a pod only if its pod-level requests cover those of all containers, including the sidecar.
+// The API server accepts a pod only if its pod-level requests cover the requests of all containers, including the sidecar.
 func TestPodsWithResourcesOfTheirOwnGetASidecar(t *testing.T) {
 	w := begin(t)
 	in := w.injector()

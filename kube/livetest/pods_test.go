@@ -139,7 +139,7 @@ func mine(f *pods.Found, namespace string) (out []colocate.Pod) {
 	return out
 }
 
-// checkKept checks what the cache keeps for a pod without a sidecar, and for EndpointSlices that Kubernetes does not manage.
+// checkKept checks which fields the cache keeps for a pod without a sidecar, and for EndpointSlices that Kubernetes does not manage.
 func checkKept(t *testing.T, w *world, c cache.Cache) {
 	t.Helper()
 	plain := w.asking(w.namespace)

@@ -287,7 +287,7 @@ func TestAControllerThatTakesOverInAMoveGoesOn(t *testing.T) {
 	})
 	w.stop()
 	w.controller()
-	// New events go to the new backend, and those in the old log are still delivered.
+	// New events go to the new backend, and the events in the old log are still delivered.
 	if status := d.post("c", "in-the-new-log"); status != 202 {
 		t.Fatalf("answered %d", status)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // dryRun wraps kubectl so that the API server validates each change without applying it. It skips commands that need a running
-// pod or a bound volume. It also skips listing channels, because those left by other tests may vanish at any time.
+// pod or a bound volume. It also skips listing channels, because channels left by other tests may vanish at any time.
 const dryRun = `kubectl() {
 	case " $* " in
 	*" rollout "* | *" get pvc "* | *" wait "* | *" exec "* | *pod-monitor.yaml* | *" get sidestepchannels "*) ;;

@@ -1,6 +1,6 @@
 // Package pods discovers which steps share a pod, so that chains of steps can run inside it. It needs no configuration, because
-// it looks at the pods that Services select. It also lists the pods behind every Service, for single calls: servers.go has the
-// conditions for those.
+// it looks at the pods that Services select. It also lists the pods behind every Service, for single calls. servers.go decides
+// when such a call may go straight to a pod.
 //
 //	Services ----------+
 //	EndpointSlices ----+--> informers --> Watcher --> Find (pure) --> Found

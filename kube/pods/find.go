@@ -283,7 +283,7 @@ func (f *finder) wanted(service *corev1.Service) bool {
 	}
 }
 
-// portsOf returns the port that URLs name for a Service port, and the port that it maps to in the pods of s, if they expose it.
+// portsOf returns two numbers for a Service port: the port in URLs, and the port in the pods of s. ok is false if s does not expose it.
 func portsOf(service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) (outside, inside int32, ok bool) {
 	i := slices.IndexFunc(s.Ports, func(q discoveryv1.EndpointPort) bool {
 		return q.Name != nil && *q.Name == p.Name && tcp(q.Protocol)

@@ -42,7 +42,7 @@ func keepMesh(p, kept *corev1.Pod) *corev1.Pod {
 type proxies struct {
 	all   bool // this process is in a mesh
 	hosts map[string]bool
-	// routes has the hosts of Knative Services, and meshed the namespaces in which a revision has a Pod in a mesh.
+	// routes holds the hosts of Knative Services. meshed holds the namespaces in which a revision has a Pod in a mesh.
 	routes, meshed map[string]bool
 }
 
@@ -95,7 +95,7 @@ func (f *Found) IsKnative(address string) bool {
 	return f != nil && err == nil && f.proxies.routes[strings.ToLower(u.Hostname())]
 }
 
-// ServingInMesh reports whether this process is in a mesh, or a Pod of one of the namespace's Knative Services is.
+// ServingInMesh reports whether a mesh includes this process, or any Pod of the namespace's Knative Services.
 func (f *Found) ServingInMesh(namespace string) bool {
 	return f != nil && (f.proxies.all || f.proxies.meshed[namespace])
 }

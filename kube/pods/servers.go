@@ -49,7 +49,7 @@ func (f *finder) findServers(o Objects) {
 	}
 }
 
-// byURL returns why calling a pod might change what a Service means, or "".
+// byURL returns why calling a pod directly might behave differently from calling the Service, or "".
 func (f *finder) byURL(s *corev1.Service, noPods bool) string {
 	for _, name := range []string{directAnnotation, ColocateAnnotation} {
 		if v := s.Annotations[name]; v != "" && v != "true" {
@@ -77,7 +77,7 @@ func (f *finder) byURL(s *corev1.Service, noPods bool) string {
 	return ""
 }
 
-// podsOf returns a Service's ready pods by the port that URLs name, or a doubt about calling them.
+// podsOf returns a Service's ready pods, keyed by the port in URLs, or a reason not to call them directly.
 func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pods map[string]*corev1.Pod) (_ map[int32][]servers.Pod, doubt string) {
 	byPort := make(map[int32][]servers.Pod)
 	for _, p := range s.Spec.Ports {
@@ -92,7 +92,7 @@ func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pod
 				e.Conditions.Ready != nil && !*e.Conditions.Ready {
 				continue
 			}
-			if e.Hints != nil { // max makes the doubt independent of the order of the objects
+			if e.Hints != nil { // max picks the same reason whatever the order of the objects
 				doubt = max(doubt, "its endpoints have topology hints")
 			}
 			if p := pods[key(t.Namespace, t.Name)]; p != nil {
@@ -111,7 +111,7 @@ func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pod
 	return byPort, doubt
 }
 
-// distinct sorts pods, and keeps one address of each. A pod with both IP families keeps that of the Service.
+// distinct sorts pods, and keeps one address of each. A dual-stack pod keeps the address in the Service's IP family.
 func distinct(pods []servers.Pod, ipv6 bool) []servers.Pod {
 	slices.SortFunc(pods, func(a, b servers.Pod) int {
 		if ipv6 { // the bracket of an IPv6 address sorts after all digits

@@ -29,7 +29,7 @@ func (r *Dispatchers) watchCircles(ctx context.Context) {
 }
 
 // pollCircles enqueues the channel of each Broker in which a Trigger cycle has appeared, changed or ended. It does the same for
-// channels with a limit that is not kept, which also only dispatchers know of.
+// channels with a limit that is not enforced. Only dispatchers can detect either problem.
 func (r *Dispatchers) pollCircles(ctx context.Context) {
 	replicas, err := r.replicas(ctx)
 	if err != nil {
@@ -102,7 +102,7 @@ func (w *work) circle() {
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, dispatcherstatus.CircleReason, "%s", dispatcherstatus.CircleMessage(triggers))
 }
 
-// limitsKept sets a warning condition on a channel if a step's limit for each pod has no effect.
+// limitsKept sets a warning condition on a channel if a step's per-pod limit has no effect.
 func (w *work) limitsKept() {
 	w.Dispatchers.mu.Lock()
 	warnings := w.Dispatchers.notKept[w.log()]

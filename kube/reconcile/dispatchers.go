@@ -58,8 +58,8 @@ type finding struct {
 	// Each of these describes a dispatcher that lags behind: it does not know the channel (unknown), may still accept the
 	// channel's events (unclosed), or still uses the channel (present).
 	unknown, unclosed, present string
-	// elsewhere names a dispatcher that does not use the wanted backends yet. alone names one that may still delete payloads
-	// right after delivery.
+	// "elsewhere" names a dispatcher that does not use the wanted backends yet. "alone" names a dispatcher that may still delete
+	// payloads right after delivery.
 	elsewhere, alone string
 	// former names a dispatcher that is too old to support partitions or workflows.
 	former string
@@ -357,8 +357,8 @@ func (r *Dispatchers) none(ctx context.Context) bool {
 
 type replica struct{ name, address string }
 
-// replicas returns the dispatchers whose process is running, even if they do not respond. Those that have not started can be
-// ignored, because they accept no events until they have loaded all channels.
+// replicas returns the dispatchers whose process is running, even if they do not respond. Dispatchers that have not started can
+// be ignored, because they accept no events until they have loaded all channels.
 func (r *Dispatchers) replicas(ctx context.Context) ([]replica, error) {
 	var pods corev1.PodList
 	if err := r.Reader.List(ctx, &pods, client.InNamespace(r.Namespace), client.MatchingLabels(r.Labels)); err != nil {

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// A pause is an annotation on the channel of a step's number, so an edit of the Sequence has to move it. By then Knative may have
-// deleted that channel. The controller therefore records the pauses on the first channel beforehand. It moves them while
-// dispatchers still pause the whole flow for the edit (see holdEdit), so that a paused step gets no call in between.
+// A step is paused by an annotation on the channel at its position, so the annotation must move when the Sequence is edited. By
+// then Knative may have deleted that channel. The controller therefore records the pauses on the first channel beforehand. It
+// moves them while dispatchers still pause the whole flow for the edit (see holdEdit), so that a paused step gets no call in between.
 
 // pausesAnnotation holds a pauseRecord as JSON, while a step of the Sequence is paused.
 const pausesAnnotation = "sidestep.dev/paused-steps"
@@ -84,7 +84,8 @@ func (w *work) movePauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// maxPausedSteps bounds a record, which users can overwrite. The engine does not match the steps of longer flows either.
+// maxPausedSteps limits the steps in a pauseRecord, as users can overwrite it. The engine does not match the steps of longer
+// flows either.
 const maxPausedSteps = 128
 
 // readPauses follows the replies from the first step of w.c's Sequence to its last. The record is nil if a step is missing.

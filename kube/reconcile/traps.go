@@ -58,7 +58,7 @@ func (w *work) traps(ctx context.Context) {
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))
 }
 
-// annotationsOf returns the object of the channel's namespace that configures p's step, if any, and its annotations.
+// annotationsOf returns the name and annotations of the object that configures p's step, if the channel's namespace has such an object.
 func (w *work) annotationsOf(ctx context.Context, p *v1alpha1.Position) (object string, _ map[string]string) {
 	if s := p.Step; s != nil && s.Ref != nil {
 		return s.Ref.Kind + " " + s.Ref.Name, s.Annotations

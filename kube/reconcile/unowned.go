@@ -89,7 +89,7 @@ func groupsOn(ctx context.Context, b backend.Lister, id string) (found []invento
 	return found, nil
 }
 
-// contents summarizes what the backends store for a group.
+// contents summarizes the records that the backends store for a group.
 type contents struct {
 	exists  bool
 	records int64 // includes dead letters

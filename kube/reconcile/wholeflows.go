@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The channels of a deleted Sequence or Parallel drain together. If even one has events left, every channel is replaced by a
+// The channels of a deleted Sequence or Parallel drain together. If any channel has events left, every channel is replaced by a
 // "holding" channel, which takes over any leftover events. Dispatchers use the holding channels to let the events finish the
 // flow.
 //

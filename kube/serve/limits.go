@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// perPodLimits is a watch.Applier that remembers which subscriptions ask for a limit for each pod.
+// perPodLimits is a watch.Applier that remembers which subscriptions ask for a per-pod limit.
 type perPodLimits struct {
 	watch.Applier
 	replica   *replica.Replica

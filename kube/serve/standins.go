@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// setPods gives r the pods with a sidecar, and the stand-ins. With nil, the pods are those of the last call.
+// setPods gives r the stand-ins and the pods that have a sidecar. If the map is nil, it reuses the map from the previous call.
 func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	c := &p.colocation
 	c.mu.Lock()

@@ -81,7 +81,7 @@ type unfit string
 
 func (u unfit) Error() string { return string(u) }
 
-// get reads an object of the flow's namespace, or with an empty name all objects of a kind.
+// get reads an object in the flow's namespace. If the name is empty, it lists all objects of the kind.
 func (c colocation) get(ctx context.Context, api, plural, name string, v any) error {
 	path := strings.TrimSuffix(api+"/namespaces/"+url.PathEscape(c.Namespace)+"/"+plural+"/"+url.PathEscape(name), "/")
 	err := c.call(ctx, http.MethodGet, path, nil, v)
@@ -91,7 +91,7 @@ func (c colocation) get(ctx context.Context, api, plural, name string, v any) er
 	return err
 }
 
-// read finds what runs behind a step's address.
+// read finds the workload behind a step's address.
 func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	host := strings.Split(u.Hostname(), ".")
 	if len(host) < 2 || host[1] != c.Namespace || len(host) > 2 && host[2] != "svc" {
@@ -118,7 +118,8 @@ func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	return m, nil
 }
 
-// largestGroup returns as many members as fit into one pod, so that one odd step keeps no others apart, even if it comes first.
+// largestGroup returns the largest group of members that can share a pod. It tries each starting point, so that an incompatible
+// first step does not keep the other steps apart.
 func largestGroup(all []*member) (best []*member) {
 	for i := range all {
 		var group []*member
@@ -169,7 +170,7 @@ func (c colocation) metadata() metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, Labels: map[string]string{colocatedLabel: c.Name}}
 }
 
-// usersOwn returns labels or annotations without those that Serving and kubectl add.
+// usersOwn returns labels or annotations without the keys that Serving and kubectl add.
 func usersOwn(all map[string]string) map[string]string {
 	all = maps.Clone(all)
 	maps.DeleteFunc(all, func(key, _ string) bool {

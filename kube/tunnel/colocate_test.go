@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
-// colocated runs the command against objects in YAML, keyed by the ends of their paths. It checks that the printed objects, as
-// JSON without quotes, or the notes have each wanted text, and lack each that begins with "!".
+// colocated runs the command against YAML objects, keyed by the ends of their API paths. Each wanted text must appear in the
+// notes or in the printed objects (as JSON without quotes). A text that begins with "!" must not appear.
 func colocated(t *testing.T, objects map[string]string, dryRun int, steps string, want ...string) {
 	t.Helper()
 	objects["pods"] = "items: [{spec: {containers: [{env: [{name: SIDECAR_IMAGE, value: the/sidecar}]}]}}]"

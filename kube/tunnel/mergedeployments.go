@@ -43,7 +43,7 @@ func (c colocation) readDeployment(ctx context.Context, m *member, u *url.URL) (
 	return nil
 }
 
-// deployment returns a Deployment of the pod, and the members' Services, which then lead there. The webhook adds the sidecar.
+// deployment returns a Deployment for the shared pod, and the members' Services, changed to select it. The webhook adds the sidecar.
 func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.PodTemplateSpec) ([]manifest, error) {
 	spec := &appsv1.DeploymentSpec{Selector: &metav1.LabelSelector{MatchLabels: c.metadata().Labels}}
 	all := []manifest{{"apps/v1", "Deployment", c.metadata(), spec}}
@@ -83,7 +83,7 @@ func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.P
 	return all, nil
 }
 
-// metrics returns the member's metrics for scaling, bound to its container, so that idle steps do not hide a busy one.
+// metrics returns the member's metrics for scaling, bound to its container, so that idle steps do not hide a busy step.
 func (m *member) metrics() []autoscalingv2.MetricSpec {
 	all := m.scaler.DeepCopy().Metrics
 	for i := range all {

@@ -26,8 +26,8 @@ const (
 	claimsSize = "1Gi"
 )
 
-// sidecarSpec is what a stand-in's pod has besides its steps. Serving limits the concurrency, and would not scale up if the
-// sidecar refused events first, so --max-in-flight is beyond any containerConcurrency.
+// sidecarSpec is the part of a stand-in's pod spec that adds the sidecar. --max-in-flight exceeds any containerConcurrency,
+// because Serving must limit the concurrency: it would not scale up if the sidecar refused events first.
 const sidecarSpec = `
 containers:
 - name: sidestep
@@ -91,7 +91,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 	if err := c.get(ctx, servingAPI, "revisions", m.origin.Revision, &r); err != nil {
 		return err
 	}
-	// A tag may have moved since Serving resolved it.
+	// Pin images to their digests, because a tag may have moved since Serving resolved it.
 	pin := func(all []corev1.Container, resolved []struct{ ImageDigest string }) {
 		for i := range min(len(all), len(resolved)) {
 			all[i].Image = cmp.Or(resolved[i].ImageDigest, all[i].Image)
@@ -106,7 +106,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 				return unfit("it takes HTTP/2")
 			}
 		}
-		r.Spec.Containers[i].Ports = nil // only the sidecar may declare one
+		r.Spec.Containers[i].Ports = nil // only the sidecar may declare a port
 	}
 	bound := func(names ...string) (n int64) {
 		for _, name := range names {
@@ -121,7 +121,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 	return nil
 }
 
-// standIn returns a Knative Service of the pod that stands in for the members, and the ConfigMap for its sidecar's keys.
+// standIn returns a Knative Service that runs the shared pod in place of the members, and the ConfigMap for its sidecar's keys.
 func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.PodTemplateSpec) (_ []manifest, err error) {
 	var added corev1.PodSpec
 	if err := yaml.UnmarshalStrict([]byte(sidecarSpec), &added); err != nil {
@@ -187,7 +187,7 @@ func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []
 		return false
 	}
 	err := c.call(ctx, http.MethodPost, servingAPI+"/namespaces/"+url.PathEscape(c.Namespace)+"/services?dryRun=All", service, new(struct{}))
-	if r := (*refusal)(nil); err == nil || errors.As(err, &r) && r.status == http.StatusConflict { // a conflict comes after validation
+	if r := (*refusal)(nil); err == nil || errors.As(err, &r) && r.status == http.StatusConflict { // a conflict means that validation has passed
 		return true
 	}
 	why := "Serving takes them only with multi-container-probing in config-features"
@@ -198,7 +198,7 @@ func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []
 	return false
 }
 
-// sidecarImage returns the image that the controller puts into pods. Whoever may find the dispatchers may read it.
+// sidecarImage returns the image that the controller puts into pods. It needs only the permissions for finding dispatchers.
 func (c colocation) sidecarImage(ctx context.Context) (string, error) {
 	var list corev1.PodList
 	controllers := url.QueryEscape("app.kubernetes.io/name=sidestep,app.kubernetes.io/component=controller")

@@ -24,13 +24,13 @@ type member struct {
 	oldPort, newPort int32
 	least, most      int64 // scale bounds; 0 for none
 
-	scaler *autoscalingv2.HorizontalPodAutoscalerSpec // of a Deployment, if it has one
+	scaler *autoscalingv2.HorizontalPodAutoscalerSpec // the Deployment's autoscaler, if any
 
-	origin               standin.Step // of a Knative Service, like the fields below
+	origin               standin.Step // set only for a Knative Service, like the fields below
 	concurrency, timeout int64
 }
 
-// otherPorts returns the ports that stay as they are, such as one for metrics.
+// otherPorts returns the ports that keep their numbers, such as a metrics port.
 func (m *member) otherPorts() (all []int32) {
 	for _, p := range m.pod.Spec.Containers[0].Ports {
 		if p.ContainerPort != m.oldPort {
@@ -40,7 +40,7 @@ func (m *member) otherPorts() (all []int32) {
 	return all
 }
 
-// moved returns the number that one of the step's ports has in the shared pod, where its name may be another step's too.
+// moved returns a port's number in the shared pod. It resolves port names, because two steps may use the same name.
 func (m *member) moved(port intstr.IntOrString) intstr.IntOrString {
 	n := port.IntVal
 	for _, p := range m.pod.Spec.Containers[0].Ports {
@@ -54,7 +54,7 @@ func (m *member) moved(port intstr.IntOrString) intstr.IntOrString {
 	return intstr.FromInt32(n)
 }
 
-// podWide returns the settings that hold for all containers of a pod, and cannot be added up.
+// podWide returns the settings that apply to all containers of a pod, and cannot be merged.
 func podWide(s corev1.PodSpec) corev1.PodSpec {
 	s.Containers, s.InitContainers, s.Volumes, s.ImagePullSecrets, s.TerminationGracePeriodSeconds = nil, nil, nil, nil, nil
 	s.ServiceAccountName, s.DeprecatedServiceAccount = cmp.Or(s.ServiceAccountName, "default"), ""
@@ -109,7 +109,7 @@ func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
 	return pod
 }
 
-// moveInto adds the member's containers and volumes to a pod, under names that begin with its own.
+// moveInto adds the member's containers and volumes to a pod, and prefixes their names with the member's name.
 func (m *member) moveInto(pod *corev1.PodSpec) {
 	from := m.pod.Spec.DeepCopy()
 	own := func(name string) string { return command.ObjectName(m.service.Name + "--" + name) }
@@ -129,7 +129,7 @@ func (m *member) moveInto(pod *corev1.PodSpec) {
 		for _, item := range cmp.Or(v.DownwardAPI, new(corev1.DownwardAPIVolumeSource)).Items {
 			refer(item.ResourceFieldRef)
 		}
-		// A pod that lists one claim twice does not start.
+		// Reuse an identical volume, because a pod that lists a PersistentVolumeClaim twice does not start.
 		i := slices.IndexFunc(pod.Volumes, func(o corev1.Volume) bool {
 			return v.PersistentVolumeClaim != nil && reflect.DeepEqual(o.VolumeSource, v.VolumeSource)
 		})

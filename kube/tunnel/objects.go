@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
-// objects implements capture.Source: it returns those of the cluster's objects that the user may read.
+// objects implements capture.Source: it returns the cluster objects that the user may read.
 func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, name string) ([]map[string]any, error) {
 	path := "/apis/" + of.APIVersion
 	if !strings.Contains(of.APIVersion, "/") {

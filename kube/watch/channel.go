@@ -120,7 +120,7 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 
 type builder struct {
 	Options
-	// byHost and byKey index the channels that accept outside events, which excludes those of Triggers and removed subscriptions.
+	// byHost and byKey index the channels that accept outside events. The channels of Triggers and removed subscriptions do not.
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID maps a subscription's UID to its channel.
@@ -145,8 +145,8 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 }
 
-// older returns the channel that was created first, or b if a is nil. As an exception, an ordinary channel always wins over one
-// that only holds the leftover events of a removed subscription.
+// older returns the channel that was created first, or b if a is nil. As an exception, an ordinary channel always wins over a
+// channel that only holds the leftover events of a removed subscription.
 func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	if a != nil && isHeld(a) != isHeld(b) {
 		if isHeld(b) {

@@ -48,8 +48,8 @@ type Limits struct {
 // service is the parsed annotations of one Service.
 type service = tables.Annotations
 
-// KeepServices returns a cache transform for Services. It keeps what the given transform keeps, plus the annotations that a
-// Watcher reads.
+// KeepServices returns a cache transform for Services. It keeps the same fields as the given transform, plus the annotations that
+// a Watcher reads.
 func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 	known := new(service).Fields()
 	return func(object any) (any, error) {

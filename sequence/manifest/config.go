@@ -99,7 +99,7 @@ type Dispatch struct {
 	NoAnswers bool
 	// Routing is the load balancing policy among pods that run the same steps.
 	Routing balance.Policy
-	// ByURL turns off the choice among the pods of a Service.
+	// ByURL makes calls go to a Service's URL, instead of to a pod that Sidestep chooses.
 	ByURL bool
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration

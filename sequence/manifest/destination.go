@@ -182,7 +182,7 @@ func isoDuration(v value) *time.Duration {
 	if err != nil {
 		hint := ""
 		if d, other := ParseDuration(s); other == nil && d >= 0 {
-			hint = "; write " + writeISO(d) // suggest the ISO 8601 form, which is the only one that a cluster accepts
+			hint = "; write " + writeISO(d) // suggest the ISO 8601 form, which is the only form that a cluster accepts
 		}
 		v.problem("%v%s", err, hint)
 		return nil

@@ -76,7 +76,7 @@ func (s *Set) index(o TableOptions) *index {
 		ix.channels[log] = c
 		ix.hosts[sequence.Host(c.Namespace, c.Name, o.ClusterDomain)] = log
 		ix.referents[objectKey{c.Kind, c.Namespace, c.Name}] = referent{channel: log}
-		// Also register it as a SidestepChannel, because every Channel is backed by one with the same name.
+		// Also register it as a SidestepChannel, because every Channel is backed by a SidestepChannel with the same name.
 		ix.referents[objectKey{sequence.SidestepKind, c.Namespace, c.Name}] = referent{channel: log}
 	}
 	for _, q := range s.sequences {

@@ -60,7 +60,7 @@ type loading struct {
 	decode   func(*document, value)
 	secrets  bool                // whether config-sidestep may name Secrets
 	keep     func(*yaml.Node)    // if not nil, called with each object
-	replaced map[objectKey]value // objects from local files, which override those of the same name in a capture file
+	replaced map[objectKey]value // objects from local files, which override objects of the same name in a capture file
 	files    []string
 	known    map[string]bool // files already read, keyed by absolute path
 	problems Problems

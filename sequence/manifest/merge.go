@@ -6,8 +6,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// pairs returns an object's keys and values as an alternating list, including those added by YAML merge keys (<<). Unless quiet
-// is set, it reports merges that Kubernetes would reject or interpret differently.
+// pairs returns an object's keys and values as an alternating list, including the pairs added by YAML merge keys (<<). Unless
+// quiet is set, it reports merges that Kubernetes would reject or interpret differently.
 func (v value) pairs(quiet bool) []*yaml.Node {
 	isMergeKey := func(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!merge" }
 	if !slices.ContainsFunc(v.node.Content, isMergeKey) {

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
-// nextAddress matches the start of each further address. A comma alone is no separator, as a host may contain one.
+// nextAddress matches the start of each address after the first. A comma alone is not a separator, as a host may contain commas.
 var nextAddress = regexp.MustCompile(`\s*,\s*(https?://)`)
 
 // checkedAddresses returns the first address in text, which is the Service's URL, and the others.
@@ -60,7 +60,8 @@ func (s *Set) Servers() (all []servers.Declared) {
 		if svc.apart || svc.byURL {
 			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
 		}
-		if d.Pods == nil || len(svc.more) > 0 { // beside LocalPods, a single address is one of them, or stands in front of them
+		// Skip a single address if there are LocalPods: the address is either one of those pods, or a proxy in front of them.
+		if d.Pods == nil || len(svc.more) > 0 {
 			for _, address := range append([]string{svc.address}, svc.more...) {
 				_, host, _ := strings.Cut(address, "://")
 				o := originOf(address)

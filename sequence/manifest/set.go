@@ -41,7 +41,7 @@ type Set struct {
 type service struct {
 	address string
 	broken  bool
-	// more holds the further addresses. external is set if the address is an externalName, and byURL if no pod may be chosen.
+	// "more" holds the addresses after the first. external is set for an externalName. byURL forbids calling a pod directly.
 	more            []string
 	external, byURL bool
 	// knative is set for a Knative Service, which also implies a v1 Service of the same name.

@@ -25,7 +25,7 @@ func (o Loader) Snapshot(paths []string) *Snapshot {
 	return s
 }
 
-// Parse returns what Load would have returned when the Snapshot was taken. It must be called at most once.
+// Parse returns the Set that Load would have returned when the Snapshot was taken. It must be called at most once.
 func (s *Snapshot) Parse() (*Set, error) {
 	l := s.loading
 	l.env, l.set.captured = s.options.Env, s.options.Partial

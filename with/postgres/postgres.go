@@ -42,7 +42,7 @@ func (login connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "sidestep"
 	}
-	// Of several hosts, take the one that can write. A single host is used even while it is read-only, so that it can be searched.
+	// With several hosts, connect to the writable host. A single host is used even while it is read-only, so that searches still work.
 	if c.ValidateConnect == nil && slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port }) {
 		c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}

@@ -127,8 +127,8 @@ func logMadeAgain(f *fixture) {
 	}
 }
 
-// otherConnections checks that a connection notices when another one has replaced, sealed or deleted a log. Cached information
-// about the log must not hide the change.
+// otherConnections checks that a connection notices when another connection has replaced, sealed or deleted a log. Cached
+// information about the log must not hide the change.
 func otherConnections(f *fixture) {
 	b, other := f.connect(), f.connect()
 	log := f.log(b, false, "g")

@@ -109,7 +109,7 @@ func cutMember(f *fixture) {
 	}
 }
 
-// mustArrive receives and acks records until the one with the given id arrives.
+// mustArrive receives and acks records until the record with the given id arrives.
 func (f *fixture) mustArrive(s backend.Subscription, id string) {
 	f.Helper()
 	for {

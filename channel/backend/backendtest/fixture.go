@@ -253,7 +253,7 @@ func (f *fixture) closeBackend(b backend.Backend) {
 	}
 }
 
-// fence checks that no record is pending for s. It publishes a new record, checks that s receives that one next, and acks it.
+// fence checks that no record is pending for s. It publishes a new record, checks that s receives that record next, and acks it.
 func (f *fixture) fence(b backend.Backend, log string, s backend.Subscription) {
 	f.Helper()
 	marker := "marker-" + rand.Text()

@@ -32,7 +32,7 @@ type model struct {
 	admin  backend.Backend // never closed or killed
 	conns  []backend.Backend
 	groups []*modelGroup
-	logs   []string          // the second one is ordered
+	logs   []string          // the second log is ordered
 	next   [2]map[string]int // per log, the next sequence number of each key
 
 	mu sync.Mutex // guards the fields of groups and members
@@ -277,7 +277,7 @@ func (m *model) replace(i int, kill bool) {
 	m.conns[i] = m.f.connect()
 }
 
-// finish replaces each group's consumers with a new one that drains the group, and checks that no record was lost.
+// finish replaces each group's consumers with one new consumer that drains the group, and checks that no record was lost.
 func (m *model) finish() {
 	for _, g := range m.groups {
 		for len(g.members) > 0 {

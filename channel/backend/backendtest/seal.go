@@ -45,7 +45,7 @@ func sealRefuses(f *fixture) {
 	f.publish(other, log, "not sealed any more")
 }
 
-// sealAmidPublishing checks that the results of Publish match what is stored while the log is being sealed.
+// sealAmidPublishing checks that the results of Publish match the stored records while the log is being sealed.
 func sealAmidPublishing(f *fixture) {
 	const publishers, limit = 8, 200
 	b := f.connect()

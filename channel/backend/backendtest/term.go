@@ -28,7 +28,7 @@ func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	return s
 }
 
-// awaitTerm waits until exactly one of the subscriptions has been the leader for a while. It returns that one's index and Term.
+// awaitTerm waits until exactly one of the subscriptions has been the leader for a while. It returns the leader's index and Term.
 func (f *fixture) awaitTerm(members ...backend.Leader) (leads int, term uint64) {
 	f.Helper()
 	since := time.Now()

@@ -127,7 +127,7 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 		return nil, b.catalog.deletedMeanwhile(l.Name)
 	}
 	if written && e.Incarnation != id {
-		// Another entry for this log reached the catalog first. Use that one, and remove ours.
+		// Another entry for this log reached the catalog first. Use that entry, and remove ours.
 		return e, b.catalog.write(ctx, ours.key(), nil)
 	}
 	return e, nil

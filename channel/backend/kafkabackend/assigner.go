@@ -388,7 +388,7 @@ func (a *assigner) pickRecipient() recipient {
 	return nil
 }
 
-// pickOwner returns the one consumer that receives the records of an Ordered log, preferring one in this process. To keep the
+// pickOwner returns the sole consumer that receives the records of an Ordered log, preferring a local consumer. To keep the
 // order, it returns nil while any other consumer still has unacked records.
 func (a *assigner) pickOwner() recipient {
 	members := a.group.members

@@ -50,7 +50,7 @@ type Config struct {
 	// Retention is how long a record is kept, acked or not. 0 means forever. Backend.Expired counts records that expire unacked.
 	Retention time.Duration
 	// Settled says whether fully acked records are deleted (SettledRemove) or kept (SettledKeep). A record is fully acked once
-	// all consumer groups of its topic have acked it, including those of other programs. If Settled is "", such records are
+	// all consumer groups of its topic have acked it, including the groups of other programs. If Settled is "", such records are
 	// deleted only in logs created from now on.
 	Settled string
 	// MaxRecordBytes is the maximum size of a record (see backend.Limits). 0 means 1 MiB.
@@ -63,8 +63,8 @@ type Config struct {
 	// AckWait is how long the other processes wait for a heartbeat before they take over this process's records. 0 means 6 s. It
 	// must be the same in all processes.
 	AckWait time.Duration
-	// Instance identifies this process among those with the same Prefix. It stays the same across restarts, so that a new process
-	// takes over from its dead predecessor at once. If it is empty, the takeover waits for AckWait.
+	// Instance identifies this process among the processes with the same Prefix. It stays the same across restarts, so that a new
+	// process takes over from its dead predecessor at once. If it is empty, the takeover waits for AckWait.
 	Instance string
 	// RequestTimeout bounds one exchange with a broker. 0 means 10 s.
 	RequestTimeout time.Duration

@@ -31,7 +31,7 @@
 //   - which logs and groups exist: catalog.go, admin.go; how a log is sealed: seal.go; fences: remover.go
 //   - how long topics keep records: topicrules.go, retention.go, removal.go
 //
-// Besides those of the transport, these goroutines run, at most until the Backend is closed:
+// Besides the transport's goroutines, the following run, at most until the Backend is closed:
 //
 //	TopicReader.Run       reads the catalog and, once this process has joined, the fleet topic
 //	remover.run           removes records that all groups have settled

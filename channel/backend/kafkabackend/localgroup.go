@@ -36,7 +36,7 @@ type localGroup struct {
 	queued  bool
 
 	// unconfirmed holds acks sent to a leader in another process, until that leader confirms their commit. They are resent to a
-	// new leader, because the old one may have died before committing them.
+	// new leader, because the old leader may have died before committing them.
 	unconfirmed []unconfirmed
 	acksSent    uint64       // number of ack messages sent
 	waiting     []chan error // notified when all acks are confirmed
@@ -162,7 +162,7 @@ func (g *localGroup) hello(members ...*member) message {
 	return h
 }
 
-// reset discards the group's state after the other processes have declared this one dead. The caller must hold peers.mu.
+// reset discards the group's state after the other processes have declared this process dead. The caller must hold peers.mu.
 func (g *localGroup) reset() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -298,7 +298,7 @@ func (g *localGroup) granted(m *message) {
 	}
 }
 
-// ack passes subscription m's ack to the process that leads the group, which may be this one. The caller must hold g.mu.
+// ack passes subscription m's ack to the group's leader, which may be this process. The caller must hold g.mu.
 func (g *localGroup) ack(m *member, p recordID) {
 	if g.assigner != nil {
 		g.assigner.ackLocal(p)
@@ -357,7 +357,7 @@ func (g *localGroup) sendAck(u unconfirmed) {
 	g.unconfirmed = append(g.unconfirmed, u)
 }
 
-// repeatAcks sends a new leader the acks that the former one may not have committed.
+// repeatAcks sends a new leader the acks that the former leader may not have committed.
 func (g *localGroup) repeatAcks() {
 	g.flushAcks()
 	all := g.unconfirmed

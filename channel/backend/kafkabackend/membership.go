@@ -39,7 +39,7 @@ type membership struct {
 	members    map[string]map[string]bool // peers by group; the value is whether the peer may lead
 }
 
-// membershipListener is notified of what membership reads from the fleet topic, through which the processes coordinate.
+// membershipListener is notified of the changes that membership reads from the fleet topic, through which the processes coordinate.
 type membershipListener interface {
 	sendLocked(m ...message)
 	// announcement returns a message that lists this process's groups.
@@ -82,8 +82,8 @@ const (
 	maxMissedBeats = beatsPerAckWait + 1
 	// maxOwedBeats is how many of our own heartbeats we wait for a live peer's msgAnnounce or msgHello, before we expel the peer.
 	maxOwedBeats = 3 * maxMissedBeats
-	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower one is ignored: it may
-	// be a delayed duplicate, which would bring back a peer that has left since.
+	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower message is ignored: it
+	// may be a delayed duplicate, which would bring back a peer that has left since.
 	maxJoinAge = 2
 	// expelAnyway is a value of message.Upto that expels a peer even if it has sent messages recently.
 	expelAnyway = math.MaxInt64

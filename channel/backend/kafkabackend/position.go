@@ -8,7 +8,7 @@ import (
 	"math/bits"
 )
 
-// position records which offsets of a partition a group has acked: all offsets below "prefix", plus those in the sorted list "acked".
+// position records which offsets of a partition a group has acked: all offsets below "prefix", plus the sorted list "acked".
 type position struct {
 	prefix int64
 	acked  []int64

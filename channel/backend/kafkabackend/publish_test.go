@@ -51,8 +51,7 @@ func TestALogThatIsSealedDuringAPublishIsNotTakenForALargeRecord(t *testing.T) {
 	}
 }
 
-// The partition of a key is the one that Kafka's own clients choose
-// (org.apache.kafka.common.utils.UtilsTest, testMurmur2).
+// A key goes to the partition that Kafka's own clients choose (org.apache.kafka.common.utils.UtilsTest, testMurmur2).
 func TestKeysGoWhereOtherClientsSendThem(t *testing.T) {
 	t.Parallel()
 	for key, want := range map[string]int32{

@@ -161,7 +161,7 @@ func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }
 
-// declared returns what this process has told its peers: whether it is in the group, and whether it is willing to lead.
+// declared returns the state announced to peers: whether this process is in the group, and whether it is willing to lead.
 func (r *role) declared() (member, mayLead bool) {
 	switch r.status {
 	case entering, in:

@@ -214,8 +214,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It spares those that were not yet
-// orphans at the previous call, because another process may be about to attach them to a recreated log.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It spares side logs that were not
+// yet orphans at the previous call, because another process may be about to attach them to a recreated log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)

@@ -143,7 +143,7 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	return true
 }
 
-// wasGiven reports whether a record forwarded with Give is waiting in s.given. It drops those that are no longer assigned to s.
+// wasGiven reports whether a record forwarded with Give is waiting in s.given. It drops records that are no longer assigned to s.
 func (s *subscription) wasGiven() bool {
 	for len(s.given) > 0 {
 		if p, _ := s.given[0].Token.(*pending); p.holder == s {

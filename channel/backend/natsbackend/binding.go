@@ -28,7 +28,7 @@ const (
 )
 
 // wireOverhead is how many bytes a NATS message may need beyond Record.Size. It covers the version line, the message ID and the
-// key header. If the headers are packed into the payload, it also covers the longer length prefixes of those above 16 KiB.
+// key header. If the headers are packed into the payload, it also covers the longer length prefixes of headers above 16 KiB.
 const wireOverhead = 4096
 
 // maxHeaders is the maximum size in bytes of record headers sent as NATS headers. JetStream allows 64 KiB, including the message ID.

@@ -130,8 +130,8 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit 
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	// Stop at the first request that found no record. The following ones may have been answered later, and using their results
-	// could skip a record that was stored in between.
+	// Stop at the first request that found no record. The following requests may have been answered later, and using their
+	// results could skip a record that was stored in between.
 	records := found[:0]
 	for _, d := range found {
 		if d == nil {

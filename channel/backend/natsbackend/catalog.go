@@ -114,7 +114,7 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 		Replicas:          c.replicas,
 	}
 	if c.maxBytes > 0 {
-		// When the stream is full, reject new entries instead of evicting those of existing logs.
+		// When the stream is full, reject new entries instead of evicting the entries of existing logs.
 		config.MaxBytes, config.Discard = c.maxBytes, jetstream.DiscardNew
 	}
 	s, err := catalogStream(ctx, c.js, c.names, config, c.ownStore)

@@ -61,9 +61,8 @@ type Config struct {
 	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). Each namespace's
 	// default quota is then the account's remaining free space; see Backend.SetQuota. Setting Server has the same effect.
 	AccountLimits bool
-	// OwnStore declares that the NATS server is the one that Sidestep itself deploys. Backend.Room then reserves part of the
-	// storage for events in flight. Also, new consumers are announced to the replicas, and a stream's replica count is never
-	// lowered.
+	// OwnStore declares that Sidestep itself deploys the NATS server. Backend.Room then reserves part of the storage for events
+	// in flight. Also, new consumers are announced to the replicas, and a stream's replica count is never lowered.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

@@ -113,7 +113,7 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	}
 }
 
-// An ordered log's active subscriber is disconnected mid-stream. The one that takes over must continue in order.
+// An ordered log's active subscriber is disconnected mid-stream. Its successor must continue in order.
 func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 	t.Parallel()
 	const records = 60

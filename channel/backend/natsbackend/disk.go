@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// diskInterval is how often free space is measured. disk.reserve must absorb what is written between two measurements.
+// diskInterval is how often free space is measured. disk.reserve must absorb the writes between two measurements.
 const diskInterval = 250 * time.Millisecond
 
 // maxReserve is the disk space, in bytes, kept free so that accepted events can finish. A small disk reserves a tenth of its size.

@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Only the leader of a replicated consumer knows its open pull requests and what it has sent for them. After an election, a
+// Only the leader of a replicated consumer knows its open pull requests and the records sent for them. After an election, a
 // member would wait in vain until it notices the missing heartbeats (pullSilence). To recover sooner, we listen for election
 // advisories and send new requests at once.
 

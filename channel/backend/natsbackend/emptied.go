@@ -18,7 +18,7 @@ import (
 //	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
 //
 // A slow server causes delays and errors, but never changes the creation time. For clusters, see foundedAt. Each process
-// recreates the logs that it needs. If another process was first, this one only adds the missing groups.
+// recreates the logs that it needs. If another process was first, this process only adds the missing groups.
 
 // electionTime is how long the catalog must be missing in a cluster before it is recreated.
 const electionTime = 3 * time.Second

@@ -51,7 +51,7 @@ var advice = map[int]string{
 // temporary, so a starting process should wait. It wraps backend.ErrUnavailable.
 var ErrNoLeader = fmt.Errorf("%w", backend.ErrUnavailable)
 
-// errDisconnected replaces the client's "outbound buffer limit exceeded", which it returns during any outage, as it has no buffer.
+// errDisconnected replaces "outbound buffer limit exceeded". Our NATS client has no buffer, so it returns that error in any outage.
 var errDisconnected = fmt.Errorf("no connection to NATS: %w", backend.ErrUnavailable)
 
 // errManyRecords means that a log has reached its stream's per-subject message limit.
@@ -112,7 +112,7 @@ func hasCode(err error, code int) bool {
 // contextError returns the error for a call that ctx interrupted, and whose outcome is therefore unknown.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
-	if cause := context.Cause(ctx); cause != err { // add a custom cause; errors.Is would miss one that wraps err
+	if cause := context.Cause(ctx); cause != err { // add a custom cause; errors.Is would miss a cause that wraps err
 		err = errors.Join(err, cause)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

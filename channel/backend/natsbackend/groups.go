@@ -77,8 +77,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 const beginsWithin = 10 * time.Second
 
 // awaitBegin waits until a new consumer has chosen its start sequence. In a cluster the consumer is visible before that, and
-// would skip records published in the meantime. Only a started consumer answers pull requests, so awaitBegin probes with one. The
-// probe is malformed on purpose, so that it fetches nothing.
+// would skip records published in the meantime. Only a started consumer answers pull requests, so awaitBegin sends a pull request
+// as a probe. The probe is malformed on purpose, so that it fetches nothing.
 func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) error {
 	if b.config.Server != nil {
 		return nil // only a cluster needs the wait, and an embedded server is never clustered

@@ -235,7 +235,7 @@ func (l *lateLogs) await(m *member) bool {
 	return g != nil
 }
 
-// leave removes a closing subscription from the list of those that wait for their consumer to be created.
+// leave removes a closing subscription from the list of subscriptions that wait for their consumer to be created.
 func (l *lateLogs) leave(m *member) {
 	if l == nil {
 		return

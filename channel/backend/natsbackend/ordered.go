@@ -42,7 +42,7 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount splits a group's unacked records, up to sequence upTo, into those that this subscriber has and those it lacks.
+// recordCount counts how many of a group's unacked records, up to sequence upTo, this subscriber has and how many it lacks.
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -239,8 +239,8 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
 	// If the number of missing records fell by more than the number that arrived, a former leader has belatedly acked some
-	// records. We may have buffered copies of those, and would count them in place of records that are still missing. So nack the
-	// whole buffer: the broker redelivers only what is really unacked.
+	// records. We may have buffered copies of the acked records, and would count them in place of records that are still missing.
+	// So nack the whole buffer: the broker redelivers only records that are really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)

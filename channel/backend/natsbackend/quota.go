@@ -140,7 +140,7 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 	return free, nil
 }
 
-// setSpent stores the namespaces that are over their quota, and logs a warning for each one that is newly over it.
+// setSpent stores the namespaces that are over their quota, and warns when a namespace first exceeds it.
 func (b *Backend) setSpent(spent map[string]*backend.QuotaError) {
 	was := b.quota.spent.Load()
 	for namespace, e := range spent {

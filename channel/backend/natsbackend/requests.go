@@ -14,8 +14,8 @@ const (
 	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// Changing a stream's subjects is expensive, because the server compares them with those of all other streams. So a change
-	// first waits for logs that are still being created, to add their subjects too. With n such logs, it waits at most
+	// Changing a stream's subjects is expensive, because the server compares them with the subjects of all other streams. So a
+	// change first waits for logs that are still being created, to add their subjects too. With n such logs, it waits at most
 	// gatherLimit * (1 + n/gatherMany).
 	gatherLimit = time.Second
 	gatherMany  = 1000

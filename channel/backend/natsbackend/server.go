@@ -66,7 +66,7 @@ type Server struct {
 	late   *lateLogs
 	acks   *ackFiles
 
-	// creating is read-locked from the check of a new side log's main log until its catalog entry is written; see spares.go.
+	// creating is read-locked while a side log is created, from checking its main log to writing its catalog entry. See spares.go.
 	creating sync.RWMutex
 }
 
@@ -297,7 +297,7 @@ func (l *logger) Fatalf(format string, v ...any) {
 	l.log.Error(text)
 }
 
-// Warnf logs a warning, unless it only says that an index is rebuilt, as after any crash.
+// Warnf logs a warning. It drops the warning about rebuilding an index, which is normal after a crash.
 func (l *logger) Warnf(format string, v ...any) {
 	if text := fmt.Sprintf(format, v...); !strings.Contains(text, "state is outdated; attempting to recover") {
 		l.log.Warn(text)

@@ -313,8 +313,8 @@ func (b *Backend) stillTakes(ctx context.Context, e entry) bool {
 	return b.checkLive(ctx, e) == nil
 }
 
-// The catalog records every stream that has been created, so that one that goes missing is not silently recreated. The server may
-// only have skipped it at startup (docs/design/jetstream.md), and recreating it would drop records that can be recovered.
+// The catalog records every stream that has been created, so that a missing stream is not silently recreated. The server may only
+// have skipped it at startup (docs/design/jetstream.md), and recreating it would drop records that can be recovered.
 
 // errGone means that a stream was created earlier but is now missing.
 var errGone = fmt.Errorf("it is not made anew by itself: %w", backend.ErrUnavailable)

@@ -8,9 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Side logs are created one by one, and each change to a stream makes the server compare all subjects. So on an embedded server,
-// a change also adds spare subjects, and later side logs take their incarnations from those. Other servers get no spares: a side
-// log with a spare accepts records at once, which only a lock in this process keeps from passing the fence of DeleteIf.
+// Side logs are created one by one, and each new subject makes the server compare all subjects. To save that work on an embedded
+// server, a stream change also adds spare subjects, from which later side logs take their incarnations. External servers get no
+// spares. A side log with a spare accepts records at once, so it could bypass the fence of DeleteIf, and only an in-process lock
+// prevents that.
 //
 // It is harmless if a spare is missing from the stream, because EnsureLog and Publish add a missing subject.
 const (
@@ -30,7 +31,7 @@ func (s *shard) takeSpare() backend.Incarnation {
 	return i
 }
 
-// addSpares lengthens the list of subjects by half if a side log has found no spare.
+// addSpares adds 50% more subjects as spares, if a new side log has found no spare left.
 func (s *shard) addSpares(subjects map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -120,8 +120,8 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 	t.Logf("after %v", time.Since(began))
 }
 
-// announce adds a fake process, which never takes a lease, to the list of processes. The announcement has no TTL, like one that a
-// killed server has restored and will never expire.
+// announce adds a fake process, which never takes a lease, to the list of processes. The announcement has no TTL, like a message
+// that a killed server has restored and will never expire.
 func (s *shared) announce(b *Backend) (subject string, err error) {
 	subject = b.names.lease("there." + hashed(s.log+"\x00g") + ".absent")
 	_, err = b.catalog.js.Publish(ctxOf(s.t), subject, []byte("absent"))

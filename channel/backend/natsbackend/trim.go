@@ -37,7 +37,7 @@ const (
 	trimWarnAfter = time.Minute
 )
 
-// trimState is what a process remembers about one stream between rounds of removing its acked records.
+// trimState is the state kept for one stream between rounds of removing its acked records.
 type trimState struct {
 	mu   sync.Mutex
 	acks map[string]map[uint64]localAck // keyed by consumer and sequence; kept until the ack floor passes them
@@ -124,7 +124,7 @@ func ackFloor(c *jetstream.ConsumerInfo) uint64 {
 	return floor
 }
 
-// readersOf returns the consumers whose filter matches subject, including those of other programs.
+// readersOf returns the consumers whose filter matches subject, including other programs' consumers.
 func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstream.ConsumerInfo) {
 	matches := func(filter string) bool { return filter == "" || server.SubjectsCollide(filter, subject) }
 	for _, c := range all {
@@ -223,7 +223,7 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	return nil
 }
 
-// trimLog removes a log's acked records. It uses the lower of the ack floors seen by this call and the previous one, so that one
+// trimLog removes a log's acked records. It uses the lower of the ack floors seen by this call and the previous call, so that one
 // wrong response during an election cannot lose records.
 func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
 	t, state := &s.trim, &stream.State

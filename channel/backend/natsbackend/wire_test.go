@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// script is a fake connection that returns its input in chunks of the given sizes, and records what is written.
+// script is a fake connection that returns its input in chunks of the given sizes, and records all writes.
 type script struct {
 	net.Conn
 	in     []byte
@@ -37,14 +37,14 @@ func (s *script) Read(p []byte) (int, error) {
 
 func (s *script) Write(p []byte) (int, error) { return s.out.Write(p) }
 
-// received passes a server's output through a wire, and returns what the client library would read.
+// received passes a server's output through a wire, and returns the bytes that the client library would read.
 func received(in string, pieces []byte) (string, error) {
 	w := &wire{Conn: &script{in: []byte(in), pieces: pieces}, records: true}
 	out, err := io.ReadAll(w) // ReadAll uses buffers of many different sizes
 	return string(out), err
 }
 
-// sent passes the client library's output through a wire, and returns what the server would read.
+// sent passes the client library's output through a wire, and returns the bytes that the server would read.
 func sent(in string, pieces []byte) string {
 	s := &script{pieces: pieces}
 	w := &wire{Conn: s, records: true}

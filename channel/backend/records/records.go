@@ -93,7 +93,7 @@ type Options struct {
 	AtOnce int
 	// ByKey moves records that have a Key one at a time, regardless of AtOnce. Set it for an Ordered log.
 	ByKey bool
-	// Time limits how long Carry receives records. Those already received are still moved. 0 means no limit.
+	// Time limits how long Carry receives records. Records already received are still moved. 0 means no limit.
 	Time time.Duration
 }
 

@@ -13,7 +13,7 @@ import (
 // Publish stores each record in one partition of its log, and the admin methods treat all partitions as one log. A subscription
 // covers a single partition, so that each partition can have its own leader.
 
-// partitions returns the names of a log's partitions, including those being added. A side log has only one.
+// partitions returns the names of a log's partitions, including any being added. A side log has only one partition.
 func (p Place) partitions(log string) []string {
 	all := []string{log}
 	if backend.MainLog(log) == log {

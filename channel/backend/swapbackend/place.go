@@ -52,7 +52,7 @@ func (p Place) read() []string {
 // Moving reports whether a move is in progress.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
-// Location names the backend that has a log's oldest records. If the log is moving, or has yet to, it also names the target.
+// Location names the backend that has a log's oldest records. If a move is pending or in progress, it also names the target.
 func (b *Backend) Location(log string) (at, target string) {
 	all := b.Place(log).All()
 	if len(all) > 1 {

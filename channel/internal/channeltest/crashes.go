@@ -110,7 +110,7 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 		o.byWoken[key] = time.Now()
 	}
 	// Tolerate a repeated call if a killed or frozen process made either copy. If both calls happen at the same simulated
-	// instant, the replacement process may be the one that arrives second.
+	// instant, the replacement process's call may arrive second.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))

@@ -13,7 +13,7 @@ import (
 	conditions "github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Pods is a fake channel.Pods that models what the engine may expect of any implementation. It calls the steps of a World.
+// Pods is a fake channel.Pods that models the contract that the engine relies on. It calls the steps of a World.
 type Pods struct {
 	World *World
 	// Hold maps each pod's name to the UIDs of its steps.

@@ -188,7 +188,7 @@ func (w *World) Publish(name string, e *event.Event) {
 	}
 }
 
-// Lag returns the number of a group's unacked records, including those that wait in side logs.
+// Lag returns the number of a group's unacked records, including records that wait in side logs.
 func (w *World) Lag(name, uid string) int64 { return w.Backlog(name, uid).Unsettled.Records }
 
 func (w *World) Backlog(name, uid string) channel.Backlog {

@@ -52,8 +52,8 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 	})
 }
 
-// ReleaseVersions declares this process's version of each flow selected by want to be the newest, so that events stop waiting for
-// a newer one. found is false if want selects no flow whose versions are shared between processes.
+// ReleaseVersions declares that this process has the newest version of the selected flows, so that their events stop waiting for
+// a newer version. It returns false if no selected flow shares its versions between processes.
 func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (found bool, _ error) {
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
@@ -90,9 +90,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// A record's time helps to decide whether its list of steps is newer than ours. Ignore the time if the list is merely the
-	// tail of the event's flow version: a flow change has moved such a record to step 0, and no process has that list as its
-	// flow.
+	// The record's timestamp helps to decide whether its list of steps is newer than ours. Ignore the timestamp if the list is
+	// only the tail of the event's flow version. Such a list is not a real version: it arises when an edit moves a record to step 0.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due

@@ -271,7 +271,7 @@ func TestBroker_EventsGoToTheTriggersThatTheyWereAcceptedFor(t *testing.T) {
 	})
 }
 
-// A Trigger that is temporarily unusable is paused. It matches no new events, but keeps those already accepted for it.
+// A Trigger that is temporarily unusable is paused. It matches no new events, but keeps the events already accepted for it.
 func TestBroker_AcceptedEventsWaitForAnUnusableTrigger(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)

@@ -54,7 +54,7 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns the reasons for pausing steps, by UID: those in the given map, plus the pauses for panics. The map is not modified.
+// with returns the reasons for pausing steps, by UID: the given map's entries, plus the pauses for panics. The map is not modified.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full

@@ -306,7 +306,7 @@ func TestDeadLetters_TheOldestAreDroppedAboveTheLimit(t *testing.T) {
 	})
 }
 
-// After a restart, the dead letters' total size is estimated from the oldest ones. Here those are large, so the estimate is far
+// After a restart, the dead letters' total size is estimated from the oldest letters. Here they are large, so the estimate is far
 // too high.
 func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *testing.T) {
 	for _, limit := range []int64{0, 200_000_000} {

@@ -131,7 +131,7 @@ func UntilDue(e *event.Event) time.Duration {
 	return max(0, time.Until(at))
 }
 
-// wantsTurn reports whether the event must first wait for the step's rate limiter, or for it to have a pod.
+// wantsTurn reports whether the event must first wait for the step's rate limiter, or for the step to have a pod.
 func (t *task) wantsTurn(s *flow.Step) bool {
 	_, paced := t.r.eng.Sender.(egress.Pacer)
 	return paced && (s.Subscriber.Rate > 0 || s.Subscriber.MaxInFlightPerPod > 0) && !t.turn

@@ -80,8 +80,8 @@
 // Each subscription has a fetching goroutine (runner.run), plus one for each side log with a record that is due soon. If the
 // backend implements backend.Rester, the goroutine exits when idle and is restarted when a record arrives. Otherwise it lives
 // from Apply until the subscription leaves the table. Each record in flight has a goroutine too (task.run), up to Config.Window
-// per log, and the runner waits for these. If the backend supports side logs, sidelog.Logs.Run discovers those created by other
-// processes, and letters.Store.Run enforces the dead letter limits. Close waits for all goroutines.
+// per log, and the runner waits for these. If the backend supports side logs, sidelog.Logs.Run discovers the side logs created by
+// other processes, and letters.Store.Run enforces the dead letter limits. Close waits for all goroutines.
 //
 // # Tables
 //

@@ -105,8 +105,8 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether the answer of s may have more steps to visit although s is now the last step of its Sequence.
-// That can happen if the answer follows another version of the Sequence.
+// answerSeeksRoute reports whether an answer at the last step s may still have steps to visit, because it follows another version
+// of the Sequence.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
@@ -135,7 +135,7 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether the answer of s needs rerouting because its flow has changed. earlier is Outcome.Earlier.
+// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. The bool argument is Outcome.Earlier.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
@@ -152,8 +152,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// If t.view is still the current table, there was normally no edit. That does not hold if s sends to a Broker, because
-	// task.call then refreshes t.view.
+	// An unchanged table normally means no edit. But if s sends to a Broker, task.call refreshes t.view, so comparing the tables
+	// proves nothing.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -177,7 +177,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s) // in the old order of steps, it could pass older events that took the new one
+	// Route a redelivered event like any other if order matters. On the old route, it could overtake older events on the new route.
+	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
 		if o, left := t.followReply(s, p.Way); left {
@@ -221,8 +222,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply reroutes an answer that records no flow version. It returns true if the answer has no more steps to visit in its
-// Sequence, being bound for the reply address or for another flow.
+// followReply reroutes an answer that records no flow version. It returns true if the answer leaves its Sequence, for the reply
+// address or for another flow.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -278,7 +279,7 @@ func (at *LegState) isRefused() bool {
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep dead-letters an event that a step rejected before being removed. s is the step now in its place in the flow.
+// refusedByRemovedStep dead-letters an event that was rejected by a step that has since been removed. s now has that step's position.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -336,7 +337,7 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 // moveOrGo transfers the event from s to another step. It normally stores the event at that step, but may just continue in memory.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
-		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // see strays.go
+		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // keep the key's order: see strays.go
 	}
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
 		// Continue in memory. If the event were stored at the new step, a process with another flow version would move it back.

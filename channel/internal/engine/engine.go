@@ -62,7 +62,7 @@ type Config struct {
 type Engine struct {
 	Config
 
-	// These stores are shared with the subsystems. Package channel passes each subsystem the ones that it needs.
+	// These stores are shared with the subsystems. Package channel passes each subsystem the stores that it needs.
 	Tables   flow.Tables
 	Signer   flow.Signer
 	Nonces   Nonces

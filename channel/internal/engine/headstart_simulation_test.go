@@ -86,7 +86,7 @@ func (n *sharingDispatchers) leave(kill bool) {
 	}
 }
 
-// post publishes events at random processes, and returns the ids of those that were accepted.
+// post publishes events at random processes, and returns the ids of the accepted events.
 func (n *sharingDispatchers) post(name string, events int) (accepted []string) {
 	var all sync.WaitGroup
 	var mu sync.Mutex

@@ -139,17 +139,18 @@ type Cancellations interface {
 
 // Waker starts sleeping steps ahead of their events.
 type Waker interface {
-	// Calls reports that e is about to be sent. called is as in egress.Request. The result is nil if no step of the flow can sleep.
+	// Calls reports that e is about to be sent. The last argument is egress.Request.Called. The result is nil if no step of the
+	// flow can scale to zero.
 	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
-	// Delayed reports that e is due at s in the time that is left. It returns how soon it wants to see e again, at most left.
+	// Delayed reports that e is due at s after the given duration. It returns how soon to call Delayed again, at most that duration.
 	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration
 }
 
-// Visit is a call that a Waker knows of.
+// Visit is a call that a Waker tracks.
 type Visit interface {
 	// Called reports the result of a step, and returns how long the call waited for a pod. A pod may run several steps in one visit.
 	Called(h *flow.Hop, took time.Duration, res *egress.Result) (coldStart time.Duration)
-	// End is called once, and last.
+	// End must be called exactly once, after all calls of Called.
 	End()
 }
 

@@ -44,7 +44,7 @@ var (
 	ErrCopyFinished       = errors.New("a copy of the event has made this call, and has gone on")
 )
 
-// cutOffError reports an interrupted call. It acts as a timeout, so that retry policies and workflow catch clauses treat it as one.
+// cutOffError reports an interrupted call. Retry policies and workflow catch clauses treat it as a timeout.
 type cutOffError struct{}
 
 func (cutOffError) Timeout() bool { return true }
@@ -84,8 +84,8 @@ type intentStore struct {
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// unsent holds the tokens of unused intents that may still exist after a store error. A retry reuses the token, so that it
-	// recognizes such an intent as its own.
+	// unsent holds the tokens of intents whose call was never sent, but which a store error may have left behind. A retry reuses
+	// the token, and so recognizes the leftover intent as its own.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -306,7 +306,7 @@ func (snd *sender) forgetAnswers() {
 }
 
 // finishIntents marks the intents of answered calls as finished, so that duplicate records are discarded. It does nothing if the
-// answer only waits in a side log: should that answer prove unreadable, the event runs again and must not be discarded.
+// answer only waits in a side log. If that answer turns out to be unreadable, the event runs again and must not be discarded.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return

@@ -64,7 +64,7 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 // numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// redrivenHeader marks a redriven event in a key queue. It is stored without a number, and gets one when the leader reads it.
+// redrivenHeader marks a redriven event in a key queue. The event has no sequence number until the leader reads it.
 const redrivenHeader = "sidestep-redriven"
 
 func (l *keyQueues) header(number uint64) backend.Header {
@@ -128,10 +128,10 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 // next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
 func (l *keyQueues) next() uint64 { return max(l.last+1, uint64(time.Now().UnixNano())) }
 
-// aheadBelow separates the numbers of nextAhead, which count microseconds, from those of next, which count nanoseconds.
+// aheadBelow separates two ranges of sequence numbers: nextAhead stays below it (microseconds), and next above it (nanoseconds).
 const aheadBelow = 1 << 56
 
-// nextAhead is like next, for an event that goes before all those that next has numbered.
+// nextAhead returns a sequence number that sorts before all numbers from the method next.
 func (l *keyQueues) nextAhead() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -38,7 +38,7 @@ func (t *task) callFlow(s *flow.Step) Outcome {
 	return t.published(inner, err)
 }
 
-// IsNested reports whether e is in a flow that is a step of another one.
+// IsNested reports whether e is in a flow that is a step of another flow.
 func IsNested(e *event.Event) bool { return flow.ContextIn(e).Returns != "" }
 
 // returnWindow is the deduplication window for events that return from a nested flow in another namespace. That flow's author can

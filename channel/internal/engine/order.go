@@ -67,10 +67,10 @@ const (
 	// After a scan, the reader pauses for readRest times the time spent requeueing. Each record counts as at least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
-	// A scan that requeues fewer than maxRequeued records for each delivered event has spent its time on calls. That time must not
-	// count, or a key could never catch up with its sender.
+	// If a scan requeues fewer than maxRequeued records per delivered event, it has spent its time on calls. That time must not
+	// lengthen the pause after the scan, or a key could never catch up with its sender.
 	maxRequeued = 32
-	// keyPoll is how often an event checks whether the other runner is done with its key.
+	// keyPoll is how often an event checks whether the other runner (main or side) has finished with the event's key.
 	keyPoll = 20 * time.Millisecond
 )
 
@@ -359,7 +359,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		if l == nil {
 			return flow.GivenBack, true
 		}
-		// While the window has room, wait in memory for a queue that is draining. If new events kept joining it, it would never end.
+		// If the key's queue is draining, wait in memory while the window has room. The queue would never empty if new events kept joining.
 		if !r.sideLog && l.isDraining(t.in.rec.Key) && !t.in.holdsUp() {
 			r.order.end()
 			sleep.For(r.session, keyPoll)
@@ -367,7 +367,8 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			continue
 		}
 		first, err := t.queue.enter(l)
-		for first && r.sideLog && r.order.direct.has(t.in.rec.Key) { // a redrive has begun this queue during a call for its key
+		// Wait if a call for this key is still in flight. That happens when a redrive creates the queue during the call.
+		for first && r.sideLog && r.order.direct.has(t.in.rec.Key) {
 			if !sleep.For(r.session, keyPoll) {
 				return flow.GivenBack, true
 			}
@@ -471,7 +472,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	q.number = l.put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
-	case err == nil && q.r.isCancelled(e): // the run is cancelled: rescan, because the scan for cancelled events may have missed this record
+	case err == nil && q.r.isCancelled(e): // rescan, because the scan for cancelled events may have missed this record
 		o.hurry()
 	case err == nil:
 		o.wake()

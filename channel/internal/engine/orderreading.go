@@ -32,8 +32,8 @@ func (o *order) prepare(side *runner) error {
 	return nil
 }
 
-// findRedriven returns how many records the side log has beyond the queued events, because any process may redrive into it. It
-// returns 0 if a scan has already looked for that many: they are duplicates then.
+// findRedriven detects events that any process has redriven into the side log. It returns the number of records minus the number
+// of queued events. It returns 0 if a scan has already checked the same surplus, because the extra records are then duplicates.
 func (o *order) findRedriven(ctx context.Context, l *keyQueues) int {
 	before, _ := l.left()
 	lag, err := o.main.eng.Backend.Lag(ctx, o.log(), o.main.uid)

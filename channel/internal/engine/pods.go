@@ -173,7 +173,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	if res.Outcome == NotRun {
 		return PodResult{}
 	}
-	// Remove our payload URLs from the answer. A step may echo one that it received in an earlier call outside the pod.
+	// Remove our payload URLs from the answer. A step may echo a URL that it received in an earlier call outside the pod.
 	if res.Event, err = eng.Claims.Returned(t.r.work, res.Event, payload.Handed{Event: h.Event, Owner: run.ReplyOwner}); err != nil {
 		res.Outcome, res.Err = PodLost, err
 	}
@@ -316,7 +316,7 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	}
 	h.Pod = res.Pod
 	visit := t.sender.visit
-	if visit != nil && len(res.Took) > 0 { // the wait for the pod is the first step's, and no overhead
+	if visit != nil && len(res.Took) > 0 { // count the wait for the pod as the first step's time, not as overhead
 		h.ColdStart = min(visit.Called(h, beside+res.Took[0], res.seen(0)), max(0, beside))
 		res.Took[0], beside = res.Took[0]+h.ColdStart, beside-h.ColdStart
 	}

@@ -144,7 +144,7 @@ func (t *task) begin() {
 	if in.job != nil {
 		at.Detour = in.job.Detour
 	}
-	if at.Detour != Detour(in.lease) { // release a lease taken along the way, but not the one that the task was started with
+	if at.Detour != Detour(in.lease) { // release a lease taken along the way, but not the lease that the task was started with
 		in.releaseLease()
 	}
 	p := in.progress

@@ -25,8 +25,8 @@ type Status struct {
 	Waiting int64
 	// Later is the number of events scheduled for later delivery. They are not in Backlog.
 	Later int64
-	// Unanswered counts the runs that wait for a late answer from the step, and Unjoined those that wait in its join. They are
-	// not in Backlog, and are 0 unless this process leads the join.
+	// Unanswered counts the runs that wait for a late answer from the step, and Unjoined counts the runs that wait in its join.
+	// They are not in Backlog, and are 0 unless this process leads the join.
 	Unanswered, Unjoined int64
 	// Limited counts the runs that wait for a per-key limit. Like Unanswered, it is not in Backlog and is set only on the leader.
 	Limited int64
@@ -148,7 +148,7 @@ func (eng *Engine) wanted(want func(*flow.Channel, *flow.Subscription) bool) (al
 	return all
 }
 
-// sideLogsOf returns the names of each subscription's side logs, except those of events retained for replay. If one of several
+// sideLogsOf returns the names of each subscription's side logs, except the logs of events retained for replay. If one of several
 // brokers is down, its side logs are left out, and no error is returned.
 func (eng *Engine) sideLogsOf(ctx context.Context, all []Status) (map[sidelog.Group][]string, error) {
 	groups := make([]sidelog.Group, len(all))

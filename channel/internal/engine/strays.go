@@ -13,33 +13,35 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// In an ordered Sequence, the older events of a key are in the later logs. An edit makes strays of them: they were stored for
-// another version, and may have to move. Three rules keep their order:
+// A stray is an event of an ordered Sequence that was stored before an edit, and may have to move to another step's log. The
+// older events of a key are further along, in the logs of later steps. Three rules keep each key in order:
 //
-//   - An event waits while a later log has a stray of its key. So the oldest move first, and no two logs wait for each other.
-//   - A stray moves to the end of its step's log. In the first log it goes ahead of the events that are new to the flow.
-//   - A new event also waits for those, and for events that still follow an old version, whose steps may be in another order.
+//   - An event waits while a later log has a stray of its key. So the oldest events move first, and logs cannot deadlock.
+//   - A stray moves to the end of its step's log. In the first log, it goes ahead of the events that are new to the flow.
+//   - A new event waits for the strays in the first log too. It also waits for events that still follow an old flow version,
+//     whose steps may be in a different order.
 //
-// Each log may have another leader, so a leader finds strays by reading the logs: once after a start or an edit, and then again
-// while events wait for them.
+// Each log may have a different leader, so a leader finds strays by reading the logs. It reads them once after startup or an
+// edit, and repeatedly while events wait for strays.
 
 // aheadHeader marks a record that an edit has sent back to the first log of its Sequence.
 const aheadHeader = "sidestep-ahead"
 
-// The pauses of an event that waits for strays. Even the shortest is spent in the side log, where a stray can pass it.
+// These bound the pause of an event that waits for strays. The minimum exceeds ShortWait, so that the event always waits in the
+// side log, where a stray can overtake it.
 const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
 )
 
-// strays is what the leader of one log knows about the strays of its Sequence.
+// strays caches a log leader's search for events that an edit may move.
 type strays struct {
-	none atomic.Uint64 // the epoch of a table for which there are none
+	none atomic.Uint64 // the epoch of a table that is known to have no strays
 
 	turn         chan struct{}   // a lock for the fields below
-	keys         map[uint32]bool // by hashOfKey; false if only new events have to wait
-	edited       time.Time       // the edit that keys refers to
-	since, again time.Time       // when keys was first read for that edit, and when it may be read again
+	keys         map[uint32]bool // the blocked keys, by hashOfKey; false blocks only events that are new to the flow
+	edited       time.Time       // the time of the edit for which keys was built
+	since, again time.Time       // when the logs were first read for that edit, and when they may be read again
 }
 
 func hashOfKey(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
@@ -92,7 +94,7 @@ func (t *task) awaitStrays(s *flow.Step) Outcome {
 	return Outcome{}
 }
 
-// findStrays reads the logs after that of s, and returns strays.keys. It returns nil if a log cannot be read.
+// findStrays searches the logs of the steps after s, and returns a new value for strays.keys, or nil if a log cannot be read.
 func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	v, first, keys := t.r.eng.Tables.Current(), s.Part.Number == 0, map[uint32]bool{}
 	var steps []*flow.Step
@@ -103,7 +105,7 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	}
 	slices.SortFunc(steps, func(a, b *flow.Step) int { return a.Part.Number - b.Part.Number })
 	if first && len(v.Versions(s)) > 1 {
-		steps = slices.Repeat(steps, 2) // a stray may move to a log that has just been read
+		steps = slices.Repeat(steps, 2) // read all logs twice, because a stray may move to a log that has just been read
 	}
 	for _, at := range steps {
 		g := sidelog.Group{Log: at.Channel.LogName(), UID: at.UID}
@@ -129,7 +131,7 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
-// noteStray makes the next event of the key look for strays again, if the task may have stored one.
+// noteStray makes the key's next event search for strays again, if this task may have stored a stray.
 func (t *task) noteStray(ending flow.Ending) {
 	if t.view == nil {
 		return

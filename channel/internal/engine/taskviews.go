@@ -14,8 +14,8 @@ import (
 )
 
 // Task gives a subsystem access to a task's state. Operations are split among TaskBudget, TaskWriter and TaskReporter, so that a
-// function receives only what it needs. Each view is a single pointer, so converting it to an interface does not allocate. A
-// subsystem cannot choose the next leg: it returns an Outcome.
+// function receives only the operations that it needs. Each view is a single pointer, so converting it to an interface does not
+// allocate. A subsystem cannot choose the next leg: it returns an Outcome.
 type Task struct{ t *task }
 
 // Context returns a context that is cancelled when the task must abort. Any goroutine may call it.

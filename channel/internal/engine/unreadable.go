@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Another program may write a record that is no CloudEvent into a log. Such a record is wrapped in an event that every step
-// refuses, also after a redrive, so that it takes the usual way of a dead letter.
+// Another program may write a record that is not a CloudEvent. Such a record is wrapped in an event that every step refuses, even
+// after a redrive, so that it becomes an ordinary dead letter.
 const (
 	unreadableType  = "dev.sidestep.unreadable"
 	unreadableError = "recorderror"
@@ -21,7 +21,7 @@ const (
 func wrapUnreadable(rec *backend.Delivery, log string, why error) *event.Event {
 	headers := url.Values{}
 	for _, h := range rec.Header {
-		// Keep only what was meant as an attribute. Other headers may hold credentials.
+		// Keep only the headers that were meant as attributes. Other headers may hold credentials.
 		if name := strings.ToLower(h.Name); strings.HasPrefix(name, "ce-") || strings.HasPrefix(name, "ce_") || strings.HasPrefix(name, "content-") {
 			headers.Add(name, h.Value)
 		}
@@ -35,7 +35,7 @@ func wrapUnreadable(rec *backend.Delivery, log string, why error) *event.Event {
 	}
 }
 
-// isUnreadable is false once e is a dead letter, so that a flow can be the dead letter sink.
+// isUnreadable reports whether e wraps an unreadable record. It is false for a dead letter, so that a flow can be the dead letter sink.
 func isUnreadable(e *event.Event) bool {
 	return e.Type == unreadableType && e.Get("knativeerrorcode") == ""
 }

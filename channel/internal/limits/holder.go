@@ -44,7 +44,7 @@ func (h *Holder) takeSpare(queue Queue) (t *Permit) {
 	return t
 }
 
-// WaitIn makes h wait for a permit in each given queue. h leaves all other queues, and releases any unused permits from those.
+// WaitIn makes h wait for a permit in each given queue. h leaves all other queues, and releases its unused permits there.
 func (h *Holder) WaitIn(queues ...Queue) {
 	unwanted, added := h.replace(queues)
 	for _, t := range unwanted {

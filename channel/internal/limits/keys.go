@@ -15,8 +15,8 @@ const (
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be sent without delaying the next call. Keep it below 40 ms, which is what the constant
-	// margin adds to each second.
+	// catchUp is how late a call may be sent without delaying the next call. Keep it below 40 ms, the time that the constant
+	// "margin" adds to each second.
 	catchUp = 15 * time.Millisecond
 	// maxOvertaken is how many newer calls an older call may overtake as it joins the queue. Calls can arrive out of order
 	// because they are stored concurrently.

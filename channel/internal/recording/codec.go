@@ -173,7 +173,7 @@ func number[N ~int | ~int64](c *coder, fields ...*N) {
 	}
 }
 
-// length encodes or decodes an element count. minBytes, the smallest element size, bounds what a damaged record can allocate.
+// length encodes or decodes an element count. minBytes, the smallest element size, bounds allocations for a damaged record.
 func (c *coder) length(n, minBytes int) int {
 	if number(c, &n); c.reading && (n < 0 || n > len(c.text)/minBytes) {
 		c.damaged = true

@@ -19,6 +19,6 @@
 // # Goroutines
 //
 // Each outbox has a reader goroutine, and a writer goroutine while writes are pending. Once any flow is recorded, three more
-// goroutines handle arrivals, outbox sizes, gaps and vanished runs, and one labels each run that is slow to start.
-// Stop waits for all of them.
+// goroutines handle arrivals, outbox sizes, gaps and vanished runs. Each run that is slow to start gets a goroutine that computes
+// its labels. Stop waits for all of them.
 package recording

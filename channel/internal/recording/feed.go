@@ -49,7 +49,7 @@ func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backe
 	records := []*backend.Delivery{rec}
 	for size := len(rec.Data); size < batchBytes && len(records) < readWindow/2; size += len(rec.Data) {
 		if rec, err = sub.Receive(ctx); err != nil {
-			// Return what we have. If the error is not just our timeout, the next Receive reports it.
+			// Return the records so far. If the error is not just our timeout, the next Receive reports it.
 			break
 		}
 		records = append(records, rec)

@@ -161,7 +161,7 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 }
 
 // runName uniquely identifies a run of a flow. The field entry identifies the accepted event. The field scope differs each time
-// that event passes through the flow. For a Broker, scope is empty, because all that one accepted event causes counts as one run.
+// that event passes through the flow. For a Broker, scope is empty, because everything caused by one accepted event counts as one run.
 type runName struct {
 	flowName
 	entry, scope string

@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A workflow's labels are expressions on its input, and the run's first activation records them. If that has not happened when the
-// "accepted" entry leaves its buffer, they are computed from a copy of the input. So a quick run does not decode its input twice,
-// and no sender waits for an expression.
+// A workflow's labels are expressions on its input, and the run's first activation records them. If the run has not started by
+// the time the "accepted" entry leaves its buffer, the labels are computed from a copy of the input. So a quick run does not
+// decode its input twice, and no sender waits for an expression.
 
 // Labeller computes the labels of the run that e will start at the workflow s. CanLabel is cheap.
 type Labeller interface {
@@ -21,13 +21,14 @@ type Labeller interface {
 }
 
 const (
-	// maxInputs bounds the memory of the copies. Each is charged inputOverhead for its attributes and its goroutine.
+	// maxInputs bounds the memory of copied inputs. Each copy is charged an extra inputOverhead for its attributes and its goroutine.
 	maxInputs     = 32 << 20
 	inputOverhead = 8 << 10
 	labelTimeout  = time.Minute
 )
 
-// keepInput copies e into the page of its acceptance, if it has labels. The sender's buffer is about to be reused.
+// keepInput saves e in the page that records its acceptance, if the workflow has labels. It copies the data, because the sender's
+// buffer is about to be reused.
 func (p *Page) keepInput(e *event.Event) {
 	r, f := p.recorder, p.flow
 	if f.kind == kindWorkflow && r.Labeller.CanLabel(f.first, e) && r.inputs.Take(f.namespace, e.Size()+inputOverhead, maxInputs) {
@@ -36,7 +37,8 @@ func (p *Page) keepInput(e *event.Event) {
 	}
 }
 
-// releaseInput must be called once after keepInput. If label is set, it first writes an entry with the labels, in the background.
+// releaseInput frees the copy made by keepInput, and must be called once. If passed true, it first records the labels, in the
+// background.
 func (p *Page) releaseInput(label bool) {
 	r, f, e := p.recorder, p.flow, p.input
 	if e == nil {
@@ -51,7 +53,7 @@ func (p *Page) releaseInput(label bool) {
 		defer release()
 		ctx, cancel := context.WithTimeout(ctx, labelTimeout)
 		defer cancel()
-		_ = panics.Contain(r.Logger.Logger, func() error { // spawn would try the same input again
+		_ = panics.Contain(r.Logger.Logger, func() error { // recover here, because spawn would retry the same input
 			if labels := r.newPage(f, f.first, e); labels != nil {
 				labels.entry.Began, labels.entry.Ended = p.entry.Began, p.entry.Began
 				labels.identify("labels")

@@ -18,7 +18,7 @@ type notes struct {
 	recorder *Recorder
 	task     Task
 	pages    []*Page
-	// step and event are what the task is working on now. The page is nil if the current flow is not recorded.
+	// These are the task's current step and event. The page is nil if the current flow is not recorded.
 	step  *flow.Step
 	event *event.Event
 	page  *Page

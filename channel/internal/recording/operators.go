@@ -61,7 +61,7 @@ func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Tim
 		case flow.Redriven:
 			p.Add("", history.Step{Kind: history.Redriven, At: at})
 			p.setStatus(history.Unfinished, seqOfDeath(kept)+1)
-		case flow.Completed: // a late branch, which goes on within its join's event
+		case flow.Completed: // a late branch's answer, which continues as part of the joined event
 			p.Add("", history.Step{Kind: history.Redriven, At: at})
 			p.setStatus(history.Completed, seqEnded)
 		case flow.Forgotten:

@@ -126,7 +126,7 @@ func (p *Page) Label(name, value string) {
 	p.entry.Labels[name] = history.Fit(value)
 }
 
-// Relabel is like Label for the label of a task, which replaces any earlier value.
+// Relabel is like Label, but replaces any earlier value. It is used for the labels of tasks.
 func (p *Page) Relabel(name, value string, at time.Time) {
 	p.Label(name, value)
 	p.entry.Labelled = at
@@ -137,7 +137,7 @@ func (p *Page) Began(task string, at time.Time) {
 	p.addOrCount(history.Step{Kind: history.Task, Task: task, At: at})
 }
 
-// Caught records that a catch took the error of a task.
+// Caught records that a catch clause handled a task's error.
 func (p *Page) Caught(task string, at time.Time, failure *history.Error) {
 	p.addOrCount(history.Step{Kind: history.Caught, Task: task, At: at, Error: failure})
 	p.Label(history.CaughtLabel, "true")

@@ -55,7 +55,7 @@ type Deps struct {
 	// History and OwnerOf are RunHistory and OwnerOf of channel.Config, and may be nil.
 	History history.Source
 	OwnerOf func(channel string) (name, kind string)
-	// Vanished takes a set of run IDs, and returns those whose runs are neither executing nor waiting.
+	// Vanished takes a set of run IDs, and returns the IDs of the runs that are neither executing nor waiting.
 	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
 
 	Labeller Labeller

@@ -25,7 +25,7 @@ type removedFlows struct {
 	since map[*recordedFlow]time.Time
 }
 
-// stepsOf yields all steps of a table, including those of the removed flows in Table.Held.
+// stepsOf yields all steps of a table, including the steps of the removed flows in Table.Held.
 func stepsOf(v *flow.View) iter.Seq[*flow.Step] {
 	return func(yield func(*flow.Step) bool) {
 		for s := range v.Steps() {

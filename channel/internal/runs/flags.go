@@ -111,7 +111,7 @@ type listedFlags struct {
 	flags
 	err   error
 	at    time.Time
-	epoch uint64 // the configuration version at the time of listing; a newer one may add a backend, so the list is then read again
+	epoch uint64 // the configuration version at the time of listing; a newer version may add a backend, so the list is then read again
 }
 
 // mayBeCancelled reports whether a namespace that could cancel e is flagged as having cancellations. On error it returns true.

@@ -43,8 +43,8 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
-	// Distinct asks for a list for people. It omits a record that a newer one has replaced, and, unless ID or Entry is set, events
-	// that wait for a run to listen.
+	// Distinct tidies the list for display by omitting superseded records. Unless ID or Entry is set, it also omits events that
+	// wait for a run to listen.
 	Distinct bool
 	// Cancelled selects the records that cancelled runs have left in backlogs, instead of all other records.
 	Cancelled bool
@@ -109,7 +109,7 @@ func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	}
 }
 
-// withoutReplaced keeps the newest record of each run in each branch. A run is stored anew before its old record is acked, so it
+// withoutReplaced keeps the newest record of each run in each branch. A run is stored again before its old record is acked, so it
 // has two records until the ack has reached the broker.
 func withoutReplaced(all []StoredRun) []StoredRun {
 	branchOf := func(r *StoredRun) [4]string {
@@ -140,7 +140,7 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 	return len(all) > 0, err
 }
 
-// Vanished takes a set of run IDs, and returns those for which the logs hold no records other than dead letters.
+// Vanished takes a set of run IDs, and returns the IDs for which the logs hold no records other than dead letters.
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)

@@ -33,8 +33,8 @@ func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcom
 	return engine.Outcome{Verdict: engine.LeaseLost} // makes the task submit its own part again
 }
 
-// cancelledParts splits the parts in w into two lists: those that belong to cancelled runs, and all others. Parts of different
-// runs can wait together only in a Trigger's join.
+// cancelledParts splits the parts in w into two lists: the parts of cancelled runs, and all others. Parts of different runs can
+// wait together only in a Trigger's join.
 func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, staying []join.Part) {
 	for i := range w.Pieces {
 		switch p := &w.Pieces[i]; {

@@ -135,7 +135,7 @@ func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bo
 	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
 }
 
-// rekey resubmits waiting events under their new key after a Trigger was changed. It skips those that the Trigger no longer joins.
+// rekey resubmits waiting events under their new key after a Trigger was changed. It skips events that the Trigger no longer joins.
 func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ error) {
 	for _, p := range pieces {
 		former, slot, value := p.ID, slices.Index(host.Join.Types, p.Name), host.Join.KeyOf(p.Event)

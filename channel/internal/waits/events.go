@@ -154,7 +154,7 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 // sortingWait limits how long a run's wake-up is delayed to let earlier inbox records reach the run's mailbox first.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierSignals waits for the inbox records already in progress, and adds those for this run to the task's lease. Inbox
+// awaitEarlierSignals waits for the inbox records already in progress, and adds this run's records to the task's lease. Inbox
 // records are processed concurrently, so without this a later answer could overtake an earlier event.
 func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()

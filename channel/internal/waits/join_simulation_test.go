@@ -68,7 +68,7 @@ type joinSimulation struct {
 	// reposted holds the ids of events that were posted again after an error. A Parallel may have accepted them twice.
 	reposted sync.Map
 
-	changing  sync.Mutex // guards what follows
+	changing  sync.Mutex // guards the fields below
 	places    map[string]swapbackend.Place
 	processes [2]*joinProcess
 	starts    uint64

@@ -179,7 +179,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			// Only the leader gets records, unless the inbox is moving to another backend. Return this one to the broker.
+			// Only the leader gets records, unless the inbox is moving to another backend. Return this record to the broker.
 			return nil, engine.ErrNotOurs
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())

@@ -143,7 +143,7 @@ func (links *Links) deleteWait(ctx context.Context, key join.Key) error {
 	return linkNoteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
 }
 
-// verdict loads the record of how a link was closed. The given step is the one that stores the link's wait.
+// verdict loads the record of how a link was closed. Pass the step that stores the link's wait.
 func (links *Links) verdict(ctx context.Context, host *flow.Step, key join.Key) (linkVerdict, error) {
 	return links.verdictIn(ctx, host.Channel.Namespace, key)
 }

@@ -206,7 +206,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 	return err
 }
 
-// storeAnswerForRun puts a late answer into the mailbox of a workflow run. It drops the answer if another one has already won.
+// storeAnswerForRun puts a late answer into the mailbox of a workflow run. It drops the answer if another answer has already won.
 func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
 	notes, first := t.co.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.verdict(t.Context(), host, p.Key)

@@ -36,7 +36,7 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	return d.seen
 }
 
-// keepOverdue stores those expired events that a dead-lettered run may need after a redrive. It ignores the other pieces.
+// keepOverdue stores the expired events that a dead-lettered run may need after a redrive. It ignores the other pieces.
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {

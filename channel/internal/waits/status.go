@@ -185,8 +185,8 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 	return all, err
 }
 
-// End ends the selected waits asynchronously, and returns their number. why is join.Released or join.Dropped. End does nothing
-// unless this process is the leader.
+// End ends the selected waits asynchronously, and returns their number. The reason is join.Released or join.Dropped. End does
+// nothing unless this process is the leader.
 func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n int, err error) {
 	if s.term == nil {
 		return 0, nil
@@ -207,7 +207,7 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 }
 
 // releaseRun gives an empty answer to each waiting call of the workflow run in a mailbox. A run that only listens gets one empty
-// event, but only if it was chosen by its id, because it may be listening for a cancellation.
+// event instead. Such a run must be selected by its ID, because it may be listening for a cancellation.
 func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
 	recs, err := s.term.PartHeaders(ctx, mailbox)
 	for _, r := range slices.Backward(recs) {

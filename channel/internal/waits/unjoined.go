@@ -14,8 +14,8 @@ import (
 )
 
 // Once the join is removed from a Parallel, new branch answers go straight to the reply destination, so the answers that already
-// wait in the join can never be joined. This file sends those on one by one too. Otherwise the destination would get a mix of
-// joined and single answers.
+// wait in the join can never be joined. This file forwards the waiting answers individually too. Otherwise the destination would
+// get a mix of joined and single answers.
 
 // unjoinedSearches is how many times the leader scans for the waits of a removed join, since a process with an older table may
 // still submit parts. The pauses start at a second and double. Parts that arrive even later are forwarded at their deadline.

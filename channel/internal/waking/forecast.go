@@ -9,23 +9,23 @@ import (
 )
 
 const (
-	// MinShare is the share of events that must reach a step or a revision for it to be woken.
+	// MinShare is a threshold: a step or revision is woken only if at least this fraction of events reaches it.
 	MinShare = 0.05
-	// A forecast visits at most maxNodes nodes, and maxInRow of one flow or list. This also ends a flow that calls itself.
+	// A forecast visits at most maxNodes nodes in total, and maxInRow per flow or task list. This also bounds recursive flows.
 	maxNodes, maxInRow = 1024, 128
-	// memory is about how many of a node's latest choices count.
+	// memory is roughly how many recent choices a node's statistics cover.
 	memory = 200
 )
 
-// habits is what the events so far have shown of a node. Waker.mu guards it.
+// habits holds a node's statistics: how long its calls took, and where events went next. Waker.mu guards it.
 type habits struct {
 	took    samples
 	choices map[int]float64
 	total   float64
-	settled time.Time // when a forecast from here last left nothing to do later
+	settled time.Time // the time of the last forecast from this node that needed no timer
 }
 
-// The choices of a step.
+// The choices counted for a step: the event either continues at once, or does not.
 const (
 	goesOn = iota
 	staysBehind
@@ -44,7 +44,7 @@ func (h *habits) chose(choice int) {
 	}
 }
 
-// odds estimates how likely a choice is. It begins at 1, and falls below MinShare after 20 other choices.
+// odds estimates the probability of a choice. It starts at 1, and falls below MinShare if the first 20 events all choose otherwise.
 func (h *habits) odds(choice int) float64 { return (h.choices[choice] + 1) / (h.total + 1) }
 
 // arrival is when an event is expected at a node, and how likely it is to get there.
@@ -53,7 +53,7 @@ type arrival struct {
 	share float64
 }
 
-// or merges two ways to one node. The earlier one counts, unless it is rare.
+// or merges the arrivals of two paths to the same node. It takes the earlier time, unless that path is rarely taken.
 func (a arrival) or(b arrival) arrival {
 	if a.share < MinShare && b.share > a.share || b.share >= MinShare && b.in < a.in {
 		a.in = b.in
@@ -61,7 +61,7 @@ func (a arrival) or(b arrival) arrival {
 	return arrival{a.in, min(a.share+b.share, 1)}
 }
 
-// phase is how far an event has come at a node.
+// phase says whether an event is before, in or past a node.
 type phase int
 
 const (
@@ -70,7 +70,7 @@ const (
 	after
 )
 
-// forecast follows the ways that one event may take. Waker.mu must be held.
+// forecast predicts which sleepers an event will call, and when. Waker.mu must be held.
 type forecast struct {
 	view  *flow.View
 	now   time.Time
@@ -106,7 +106,7 @@ func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns fl
 	}
 }
 
-// leave returns when n.outer ends, given when the branch of n does.
+// leave takes the predicted end of n's branch, and predicts the end of the enclosing node, n.outer.
 func (f *forecast) leave(n *node, at arrival) arrival {
 	switch outer := n.outer; {
 	case outer.repeats:
@@ -114,7 +114,8 @@ func (f *forecast) leave(n *node, at arrival) arrival {
 	case outer.joins:
 		calls := f.calls
 		f.calls = nil
-		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 { // else the others are long done
+		// Add the wait for the other branches. If this branch waits for an unknown time, assume that they have long finished.
+		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 {
 			all, _ := f.inside(outer, arrival{share: 1})
 			at = arrival{at.in + max(all.in-own.in, 0), at.share * all.share}
 		}
@@ -123,7 +124,8 @@ func (f *forecast) leave(n *node, at arrival) arrival {
 	return at
 }
 
-// walk follows an event from first to the end of that node's flow or list. held is the share that waits for an unknown time.
+// walk follows an event from the given node to the end of its flow or task list. It also returns the fraction of events that wait
+// for an unknown time on the way.
 func (f *forecast) walk(first *node, p phase, start arrival) (end arrival, held float64) {
 	arrivals := map[*node]arrival{first: start}
 	for _, n := range f.inOrder(first) {
@@ -148,7 +150,7 @@ func (f *forecast) walk(first *node, p phase, start arrival) (end arrival, held 
 	return arrivals[nil], min(held, start.share)
 }
 
-// inOrder returns the nodes that follow from first in topological order, ignoring the edges that close a cycle.
+// inOrder returns the nodes reachable from the given node, in topological order, ignoring the edges that close a cycle.
 func (f *forecast) inOrder(first *node) (order []*node) {
 	seen := map[*node]bool{nil: true}
 	var visit func(*node)
@@ -167,7 +169,7 @@ func (f *forecast) inOrder(first *node) (order []*node) {
 	return order
 }
 
-// pass returns when an event leaves n.
+// pass predicts when an event leaves n.
 func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) {
 	// Ask the current view, because the engine also pauses steps by itself.
 	if s := f.view.Step(n.step.UID); p == before && (n.queued || !n.joins && (s == nil || s.Paused || s.Full() != nil)) {
@@ -190,7 +192,7 @@ func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) 
 	return at, held
 }
 
-// inside returns when the inner flows or lists of n have ended.
+// inside predicts when the flows or task lists nested in n end.
 func (f *forecast) inside(n *node, at arrival) (first arrival, held float64) {
 	last := at.in
 	for _, inner := range n.inner {

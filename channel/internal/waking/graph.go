@@ -19,7 +19,7 @@ type key struct {
 	stage workflow.StageID
 }
 
-// node is a place that an event passes. Only its habits change once the graph is built.
+// node is a point on an event's path. Once the graph is built, only its statistics (habits) change.
 type node struct {
 	*habits
 	step    *flow.Step
@@ -28,10 +28,10 @@ type node struct {
 	byURL   bool // the call never bypasses the gateway
 
 	queued bool // events wait before the node for an unknown time
-	open   bool // nobody knows when the node ends
+	open   bool // the node's duration is unpredictable
 	wait   time.Duration
 
-	// These fields are as in workflow.Stage. Unless the node chooses, an event that goes on takes all of next.
+	// These fields are as in workflow.Stage. An event continues to all next nodes, or to just one if "chooses" is set.
 	inner, next                       []*node
 	joins, detached, repeats, chooses bool
 	outer                             *node
@@ -46,7 +46,7 @@ type graph struct {
 	stages   map[string][]*workflow.Stage // by definition
 }
 
-// builder makes a graph, and takes over what the former one has learnt.
+// builder builds a graph, and carries over the statistics of the previous graph.
 type builder struct {
 	*graph
 	former   *graph
@@ -136,7 +136,7 @@ func definitionOf(s *flow.Step) string {
 	return s.Workflow.Definition
 }
 
-// serverOf returns the target that gets the events of s: its subscriber, or the Knative Service that stands in for that.
+// serverOf returns the target that gets the events of s: its subscriber, or a Knative Service that stands in for it.
 func (b *builder) serverOf(s *flow.Step) *egress.Target {
 	if !s.Can(flow.RunInPod) {
 		return s.Subscriber
@@ -205,7 +205,8 @@ func (b *builder) after(s *flow.Step) (next []*node) {
 	return next
 }
 
-// entry returns the nodes that get the events which s sends to c. A Broker has none, as its Triggers depend on the event.
+// entry returns the nodes that get the events which s sends to c. It returns none for a Broker, where the matching Triggers
+// depend on the event.
 func (b *builder) entry(s *flow.Step, c *flow.Channel) (first []*node) {
 	if c == nil || c.Broker || c.Namespace != s.Channel.Namespace {
 		return nil
@@ -235,7 +236,7 @@ func (b *builder) addWorkflow(whole *node) {
 	for _, stage := range stages {
 		to := w.Targets[stage.Target]
 		to.Target.URL = cmp.Or(to.Target.URL, stage.Origin)
-		// The root's StageID is zero, so the leg keeps the stages apart from the step.
+		// The root stage has a zero StageID, so only the leg (inWorkflow) distinguishes its key from the step's key.
 		n := b.add(s, key{s.UID, inWorkflow, stage.StageID}, &to.Target)
 		n.byURL, n.queued = stage.Origin != "" || slices.Contains(w.Unrepeatable, stage.Target), n.queued || stage.Limited
 		n.open, n.wait, n.chooses, n.branch = stage.Open, stage.Wait, len(stage.Next) > 1, stage.Branch
@@ -264,7 +265,7 @@ func (b *builder) addWorkflow(whole *node) {
 // inWorkflow is the key.leg of a workflow's stages.
 const inWorkflow = ^flow.Leg(0)
 
-// sleepsAt is a second key of a task's node, for stored runs, which know only the paths of their tasks.
+// sleepsAt returns an alternative key for a task's node. Stored runs need it, because they know only the paths of their tasks.
 func sleepsAt(s *flow.Step, path string) key {
 	return key{s.UID, inWorkflow, workflow.StageID{Path: path}}
 }

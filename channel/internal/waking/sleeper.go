@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	// idleAfter is how long after its last request a server with a wake path may be asleep. It is also the least time between two
-	// wakings of a server that does not start.
+	// idleAfter is the idle time after which a server with a wake path may be asleep. It is also the minimum interval between
+	// attempts to wake a server that does not start.
 	idleAfter = time.Minute
-	// usualStart is assumed until a start has been measured. margin is added to either.
+	// usualStart is the assumed startup time until a start has been measured. margin is added to the assumed or measured time.
 	usualStart, margin = 10 * time.Second, time.Second
 	// minColdStart is the shortest wait that counts as a cold start.
 	minColdStart = 100 * time.Millisecond
-	// readinessLag is how long a pod may take calls before Kubernetes lists it as ready, because the activator probes it itself.
+	// readinessLag is how long a pod may take calls before Kubernetes lists it as ready, because the activator probes pods directly.
 	readinessLag = 10 * time.Second
 )
 
-// Scale says which revisions of a Knative Service have pods. It leaves out those with less than MinShare of the traffic.
+// Scale says which revisions of a Knative Service have pods. It omits revisions with less than MinShare of the traffic.
 type Scale struct {
-	// Host is the Service's full host name. StandIn is that of a Knative Service that gets its chains instead, if there is one.
+	// Host is the Service's full host name. StandIn, if set, is the host of another Knative Service that runs this Service's chains.
 	Host, StandIn string
 	// Awake and Asleep count the revisions with and without a ready pod.
 	Awake, Asleep int
@@ -35,7 +35,7 @@ type Scale struct {
 // Counts holds the totals of one server that can sleep.
 type Counts struct {
 	Namespace, Host string
-	// Unused counts the wakings that no call from this process followed.
+	// Unused counts the wake-ups after which this process did not call the server.
 	Wakings, Failed, Unused, ColdStarts int64
 	// Waited is the sum of the cold starts.
 	Waited time.Duration
@@ -51,7 +51,7 @@ type sleeper struct {
 
 	calls    int       // calls in flight
 	waking   bool      // a waking is in flight
-	asked    time.Time // when a waking or a call began the current start; zero once it is ready
+	asked    time.Time // when a wake-up or a call triggered the current startup; zero once the server is ready
 	ready    time.Time // when its last start ended
 	answered time.Time // when it last answered
 	unusedAt time.Time // when the last waking counts as unused; zero once a call has begun
@@ -122,7 +122,7 @@ func (s *sleeper) setScale(scale Scale, now time.Time) {
 }
 
 func (s *sleeper) started(now time.Time) {
-	if !s.asked.IsZero() && (s.isStarting(now) || s.calls > 0) { // else somebody else has started it
+	if !s.asked.IsZero() && (s.isStarting(now) || s.calls > 0) { // measure only the startups that this process triggered
 		s.starts.add(now.Sub(s.asked))
 	}
 	s.ready, s.asked = now, time.Time{}
@@ -141,7 +141,7 @@ func (s *sleeper) callBegins(now time.Time) {
 	s.calls, s.unusedAt = s.calls+1, time.Time{}
 }
 
-// callEnded returns how much of a call was spent waiting for a pod. usual is how long the call takes otherwise, if that is known.
+// callEnded returns how much of a call was spent waiting for a pod. "usual" is the duration of a warm call, if known.
 func (s *sleeper) callEnded(began time.Time, took, usual time.Duration, succeeded bool) (waited time.Duration) {
 	ended := began.Add(took)
 	switch sinceAnswer := began.Sub(s.answered); {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// Visit is one call. While it lasts, it wakes the sleepers after it as they become due.
+// Visit tracks one call. While the call is in flight, the Visit wakes the servers of later steps as they become due.
 type Visit struct {
 	w       *Waker
 	key     key
@@ -51,7 +51,7 @@ func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *
 	return v
 }
 
-// look wakes what is due, and sets the timer for the rest. Each look makes a new forecast, because steps may have been paused.
+// look wakes the sleepers that are due, and sets the timer for the rest. It always forecasts again, as steps may have been paused.
 func (v *Visit) look() {
 	f, g := v.w.newForecast(), v.w.graph.Load()
 	if n := g.nodes[v.key]; n != nil {
@@ -108,7 +108,7 @@ func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (col
 	return coldStart
 }
 
-// Outlive lets the visit go on after End, for a run that waits in the log for the flow that it has called.
+// Outlive keeps the visit's timer running after End. It is for a run that has called a flow, and waits in the log for the answer.
 func (v *Visit) Outlive() {
 	v.w.mu.Lock()
 	defer v.w.mu.Unlock()

@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// One forecast serves all events that pass a node within tick. A call in a limit's queue is looked at twice as often.
+	// tick is how long one forecast serves all events that pass a node. A call that is queued at a limit is polled twice per tick.
 	tick = 100 * time.Millisecond
-	// headStart is how long a waking waits for the event to get there itself, as it does after quick steps.
+	// headStart delays a wake-up request. After quick steps the event itself arrives within this time, and no wake-up is needed.
 	headStart = 25 * time.Millisecond
-	// wakeTimeout limits a waking, which waits for the server to start if it is a GET.
+	// wakeTimeout limits a wake-up request. It is long because a GET waits for the server to start.
 	wakeTimeout = 5 * time.Minute
-	// maxOutliving limits the timers of each namespace's runs that have left memory to wait for another flow.
+	// maxOutliving limits, per namespace, the timers kept for runs that wait in the log for another flow.
 	maxOutliving = 1024
 )
 
-// Deps are what a Waker uses. Nothing is woken unless the Sender is an egress.Waker.
+// Deps holds a Waker's dependencies. Nothing is woken unless the Sender is an egress.Waker.
 type Deps struct {
 	Tables *flow.Tables
 	Sender egress.Sender
@@ -49,7 +49,7 @@ type Waker struct {
 
 	mu        sync.Mutex // guards the fields below, and all habits, sleepers and visits
 	outliving map[string]int
-	cancels   map[*sleeper]context.CancelFunc // of the wakings in flight; nil after Stop
+	cancels   map[*sleeper]context.CancelFunc // cancels the wake-ups in flight; nil after Stop
 	running   sync.WaitGroup
 }
 
@@ -71,7 +71,7 @@ func (w *Waker) Stop() {
 	w.running.Wait()
 }
 
-// Follow reads the current table.
+// Follow rebuilds the graph from the current table.
 func (w *Waker) Follow() {
 	w.building.Lock()
 	defer w.building.Unlock()
@@ -85,7 +85,7 @@ func (w *Waker) rebuild() {
 	})
 }
 
-// SetScales replaces what is known of Knative Services, by host names that begin with "name.namespace". The Waker keeps the map.
+// SetScales replaces the scales of all Knative Services. The keys are hosts that begin with "name.namespace". The Waker keeps the map.
 func (w *Waker) SetScales(scales map[string]Scale) {
 	w.building.Lock()
 	defer w.building.Unlock()
@@ -119,7 +119,7 @@ func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	return n != nil && definitionOf(n.step) == definition
 }
 
-// TaskCalls is Calls for a call of a workflow. The result may be nil.
+// TaskCalls is like Calls, for a call made by a workflow task. The result may be nil.
 func (w *Waker) TaskCalls(s *flow.Step, stage workflow.StageID, e *event.Event, again bool, called *atomic.Int64) *Visit {
 	return w.visit(key{s.UID, inWorkflow, stage}, e, again, called)
 }
@@ -133,7 +133,7 @@ func (w *Waker) Chose(s *flow.Step, stage workflow.StageID, choice int) {
 	}
 }
 
-// Delayed implements engine.Waker. It needs no timer, so it also works after a restart, and not for a run that was cancelled.
+// Delayed implements engine.Waker. It keeps no timer, so it works after a restart, and wakes nothing for a cancelled run.
 func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration {
 	g := w.graph.Load()
 	whole := g.nodes[key{uid: s.UID}]
@@ -156,7 +156,7 @@ func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.D
 		}
 	}
 	if next := w.wakeDue(f.calls, tick); len(f.calls) > 0 {
-		return min(left, max(next+tick, margin)) // each look costs a write, so there is at most one a second
+		return min(left, max(next+tick, margin)) // each check costs a write, so check at most once a second
 	}
 	return left
 }
@@ -165,7 +165,8 @@ func (w *Waker) newForecast() *forecast {
 	return &forecast{view: w.Tables.Current(), now: time.Now(), left: maxNodes, calls: map[*sleeper]expected{}}
 }
 
-// wakeDue wakes the sleepers that are due when a forecast has the given age, and removes them. It returns when the next one is due.
+// wakeDue wakes the sleepers that are due, given the forecast's age, and deletes them from the map. It returns the time until the
+// next sleeper is due.
 func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next time.Duration) {
 	for s, call := range calls {
 		if due := call.in - s.lead() - age; due <= 0 {
@@ -178,7 +179,7 @@ func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next ti
 	return next
 }
 
-// wake starts the sleeper of n, if that is asleep. w.mu must be held.
+// wake starts n's server if it is asleep. w.mu must be held.
 func (w *Waker) wake(n *node) {
 	s := n.sleeper
 	sender, able := w.Sender.(egress.Waker)
@@ -208,7 +209,7 @@ func (w *Waker) wake(n *node) {
 	})
 }
 
-// begin counts a waking, unless a call has come first.
+// begin records the start of a wake-up. It returns false if the wake-up was cancelled, as when a real call came first.
 func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -223,8 +224,8 @@ func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 	return true
 }
 
-// giveWay ends the waking of a sleeper that is about to be called, because the autoscaler would count two requests and start more
-// pods. A GET that has been sent goes on, as it measures the start. So does the waking of several revisions. w.mu must be held.
+// giveWay cancels the wake-up of a server that is about to be called. Otherwise the autoscaler would count two requests and start
+// more pods. It does not cancel a wake-up of several revisions, or a GET in flight, which measures the startup. w.mu must be held.
 func (w *Waker) giveWay(s *sleeper) {
 	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
 		cancel()
@@ -241,7 +242,7 @@ func (w *Waker) woken(s *sleeper, err error) {
 			w.Logger.Warn("a step could not be woken ahead of its event; further failures are only counted", "namespace", s.namespace, "host", s.host, "error", err)
 		}
 	case s.scale.Host == "":
-		if s.answered = time.Now(); s.answered.Sub(s.asked) >= minColdStart { // else it was awake, which says nothing of its start
+		if s.answered = time.Now(); s.answered.Sub(s.asked) >= minColdStart { // a faster answer means that the server was already awake
 			s.started(s.answered)
 		}
 	}

@@ -115,7 +115,7 @@ func (s *serving) Send(_ context.Context, r *egress.Request, _ egress.Format, _ 
 	return res
 }
 
-// Run runs two steps in the stand-in one.ns, if the first has one.
+// Run runs two steps in the stand-in one.ns, if the first step has a stand-in.
 func (s *serving) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
 	s.mu.Lock()
 	standIn := s.scales[r.Chain.Steps[0].Subscriber.URL[len("http://"):]].StandIn

@@ -157,6 +157,6 @@ func errorOfFlow(f *callers.Failure) *workflow.Error {
 	if json.Unmarshal([]byte(f.Error), fault) != nil {
 		return workflow.AnswerError(http.StatusBadGateway, "Answered 502", "step "+f.Step+": "+f.Reason)
 	}
-	fault.Instance = "" // drop the task path, which refers to the called workflow and not to this one
+	fault.Instance = "" // drop the task path, which refers to the called workflow and not to the caller
 	return fault
 }

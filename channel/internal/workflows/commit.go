@@ -38,7 +38,7 @@ type loggedTask struct {
 	bytes           int       // bytes written to the call log since the last checkpoint
 	recovering      bool      // the run may have executed before, so its call log must be replayed
 	firstActivation int64     // callLog.activations when the task began
-	losses          int       // how often another task has taken over the run from this one
+	losses          int       // how often another task has taken over the run from this task
 	twinsUntil      time.Time // latest time at which a duplicate of the run may wake
 }
 

@@ -159,7 +159,7 @@ func (w *crashWatch) checkLastShutdown() {
 // stop records a clean shutdown. Call it after all computations have ended.
 func (w *crashWatch) stop() {
 	if !w.checkStarted.Load() {
-		return // write nothing: no workflow ran here, so what the previous process recorded still applies
+		return // write nothing: no workflow ran here, so the previous process's record still applies
 	}
 	if <-w.checked; !w.storeIsDown() {
 		_ = w.write(stoppedNote, []byte("in order")) // if this fails, the next process merely assumes a crash

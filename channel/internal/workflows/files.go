@@ -68,7 +68,7 @@ func (w *activation) reserveFiles() bool {
 	return false
 }
 
-// mayHaveBegun reports whether another process, including one that has crashed, may already have started this run.
+// mayHaveBegun reports whether another process, running or crashed, may already have started this run.
 func (w *activation) mayHaveBegun() bool {
 	return !w.Input().OthersUntil(w.Input().Received, w.rt.LastDeathAfter).IsZero()
 }
@@ -153,7 +153,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 		// Keep the cancellation from deleting the files that the stored run lists, because that list is out of date.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
-	// After a crash, the call log has told us all that the run did with its input.
+	// The run owns its input even after a crash, because the call log records every use of the input.
 	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
 		w.Chain().OwnsInput = true
 	}
@@ -179,7 +179,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	}
 }
 
-// Dropped deletes the files of a run that an operator has dropped. e is the stored run or, if the run never got that far, its input.
+// Dropped deletes the files of a run that an operator has dropped. e is the stored run or, if the run was never stored, its input.
 func (rt *Runtime) Dropped(ctx context.Context, s *flow.Step, e *event.Event) {
 	if s.Workflow == nil || e.Get(endedAttribute) != "" { // the run went on after e was stored, and may have shared its files
 		return

@@ -74,7 +74,7 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 			c.hide(&access.Mask)
 			return
 		}
-		refused = token // retry once with a new token, because the 401 may mean that the cached one was revoked
+		refused = token // retry once with a new token, because the 401 may mean that the cached token was revoked
 	}
 }
 

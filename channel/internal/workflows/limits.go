@@ -87,7 +87,7 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// refresh updates the time in the calls that have just got their permits. If it returns true, the run must advance before they start.
+// refresh updates the timestamps in calls that have just got their permits. If it returns true, advance the run before sending them.
 func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	for _, e := range ready {
 		if c := w.limited.calls[e]; c != nil && !c.fresh {

@@ -78,7 +78,7 @@ func moveOf(m *runs.Migration) workflow.Move {
 	return workflow.Move{At: m.Time, Renames: m.Renames, Waiting: true}
 }
 
-// learnMigration reloads the migrations if this process does not yet know the one that the run was woken for.
+// learnMigration reloads the migrations if this process does not yet know the migration that the run was woken for.
 func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
 	if slices.ContainsFunc(t.rt.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
 		return nil

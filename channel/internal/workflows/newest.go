@@ -67,7 +67,7 @@ func (rt *Runtime) move(run *workflow.Run, definition string, how workflow.Move)
 	return run.MoveTo(p, how)
 }
 
-// nextMove returns the timestamp for a new migration. It is later than those of all earlier migrations, despite any clock skew.
+// nextMove returns the timestamp for a new migration. It is later than all previous timestamps, despite any clock skew.
 func (rt *Runtime) nextMove(s *flow.Step) time.Time {
 	at := time.Now().UTC().Truncate(time.Millisecond)
 	if all := rt.Runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {

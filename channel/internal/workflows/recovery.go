@@ -33,8 +33,8 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		// This run may have crashed a process, so always replay it. crashwatch.go numbers a run's computations to identify the
-		// one that crashed, and the numbering must be the same after each restart.
+		// This run may have crashed a process, so always replay it. crashwatch.go numbers a run's computations to identify which
+		// computation crashed, and the numbering must be the same after each restart.
 		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)

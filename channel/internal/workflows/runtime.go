@@ -84,7 +84,7 @@ type Mailboxes interface {
 	WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error
 }
 
-// Engine starts other flows, and sets the bounds for what a run stores.
+// Engine starts other flows, and limits the data that a run stores.
 type Engine interface {
 	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, reservation *engine.Reservation, repliesLeft int) error
 	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *engine.Reservation) error

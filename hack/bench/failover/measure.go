@@ -24,7 +24,7 @@ const (
 	idle = 20 * time.Second
 )
 
-// result is what was measured on one broker.
+// result holds the measurements of one broker.
 type result struct {
 	logs     int
 	ready    time.Duration // time to start all subscriber processes, one after another

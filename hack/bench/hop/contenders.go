@@ -91,7 +91,7 @@ type contender struct {
 	sidecar bool
 	// apart leaves the contender out of the default run; it must be selected explicitly.
 	apart bool
-	// class groups comparable contenders. With -against or -broker, those of one class run together and get the load in turns.
+	// class groups comparable contenders. With -against or -broker, a class's members run together and get the load in turns.
 	class string
 	// arrivals disables timing from step to step, for flows whose events go to a single step, or to several in parallel.
 	arrivals bool

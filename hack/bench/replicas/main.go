@@ -50,7 +50,7 @@ func main() {
 type trial struct {
 	name, objects string
 	load          load
-	meanwhile     string // arguments for kubectl, after an eighth of the time
+	meanwhile     string // arguments of a kubectl command that runs an eighth of the way through the trial
 	judge         func(ctx context.Context, t *trial, all []call) (string, error)
 }
 
@@ -70,7 +70,7 @@ func trials() (all []trial) {
 		all = append(all, trial{uneven, step(uneven, "single", 4), load{Rate: 16, Work: 200 * time.Millisecond}, "", besideOneQueue},
 			trial{rolling, objects, load{Rate: 50, Work: 20 * time.Millisecond}, "rollout restart deploy/" + rolling, failures})
 	}
-	// A sidecar hands an event over when the next step has no room. One that allows 64 calls lets them queue up inside the step.
+	// A sidecar hands an event over when the next step is at its limit. With a limit of 64, calls queue inside the step instead.
 	for size, l := range map[string]load{"1k": {Rate: 20, Work: 100 * time.Millisecond}, "16m": {Rate: 4, Work: 500 * time.Millisecond, Bytes: 16 << 20}} {
 		for way, calls := range map[string]int{"handing-over": 1, "staying": 64} {
 			name, first := "chains-"+size+"-"+way, container("first", 8081, 1)
@@ -105,7 +105,7 @@ func (t *trial) run(ctx context.Context) (err error) {
 	if err := in.Apply(ctx, t.objects, "--for=condition=Available deploy --all", "--for=condition=Ready sequence/"+t.name); err != nil {
 		return err
 	}
-	time.Sleep(5 * time.Second) // for the last pod, handshakes and leases
+	time.Sleep(5 * time.Second) // wait for the last pod, handshakes and leases
 	if t.load.To, err = in.Address(ctx, "sequence", t.name); err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func failures(_ context.Context, _ *trial, all []call) (string, error) {
 	return fmt.Sprintf("the broken pod got %.1f %%", 100*float64(len(failed))/float64(len(all))), nil
 }
 
-// shares finds the pod with the smallest share of the calls from 5 s to 20 s after it became ready.
+// shares finds the pod with the smallest share of calls. Each pod is measured from 5 s to 20 s after it became ready.
 func shares(ctx context.Context, t *trial, all []call) (string, error) {
 	var out strings.Builder
 	err := in.Kubectl(ctx, &out, "get", "pods", "--selector=app="+t.name,

@@ -34,7 +34,7 @@ func (l load) jobs() (all []job) {
 	return all
 }
 
-// call is what the last step reports of one call.
+// call is the last step's report of one call.
 type call struct {
 	Pod        string
 	Due, Ended time.Time
@@ -102,7 +102,7 @@ func (p *part) step(w http.ResponseWriter, r *http.Request) {
 	p.reports.Go(func() { post("http://"+os.Getenv("CLIENT_SERVICE_HOST")+"/called", http.Header{}, text) })
 }
 
-// run sends a load, and answers with the calls once all events have arrived, or a minute after the last was sent.
+// run sends a load and responds with the recorded calls. It waits for all events, but at most a minute after sending the last.
 func (p *part) run(w http.ResponseWriter, r *http.Request) {
 	var l load
 	if err := json.Unmarshal([]byte(r.FormValue("load")), &l); err != nil {

@@ -110,7 +110,7 @@ func (c *client) fromZero(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// expect returns the headers of a new event, and where the last step's report of it arrives.
+// expect returns the headers for a new event, and a channel that receives the last step's report of that event.
 func (c *client) expect() (_ http.Header, _ <-chan http.Header, forget func()) {
 	id := strconv.FormatInt(time.Now().UnixNano(), 36)
 	wait := make(chan http.Header, 1)

@@ -12,5 +12,5 @@
 // event of the same size that includes the step's timestamps. The cluster must have a single node, so that all pods share one
 // clock.
 //
-// The only goroutines are those of the HTTP servers.
+// Only the HTTP servers start goroutines.
 package main

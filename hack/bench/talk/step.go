@@ -57,7 +57,7 @@ func (p part) take(w http.ResponseWriter, r *http.Request) {
 	}
 	read := time.Now()
 	h := http.Header{"Content-Type": r.Header["Content-Type"]}
-	if h.Get("Content-Type") == "application/json" { // the answer is no JSON, and a workflow would try to parse it
+	if h.Get("Content-Type") == "application/json" { // the answer is not JSON, and a workflow would try to parse it
 		h.Set("Content-Type", "text/plain; charset=iso-8859-1")
 	}
 	for name, values := range r.Header {

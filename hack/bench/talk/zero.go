@@ -16,7 +16,8 @@ import (
 
 const zeroSection = "bench-talk-zero"
 
-// zeroFlow is a flow of Knative Services that have scaled to zero. It has the last steps of the ten that need its start time.
+// zeroFlow is a flow of Knative Services that have scaled to zero. There are ten Services per startup time; a shorter flow uses
+// the last few.
 type zeroFlow struct {
 	name, title string
 	steps       int
@@ -113,7 +114,7 @@ func measureFromZero(ctx context.Context, o *options, progress io.Writer) (text 
 	return text, nil
 }
 
-// measure returns the median seconds over InMemoryChannel, over the same with all later steps woken by the client, and over Sidestep.
+// measure returns three medians, in seconds: InMemoryChannel, InMemoryChannel with the client waking all later steps, and Sidestep.
 func (f zeroFlow) measure(ctx context.Context, n cluster.Namespace, rounds int, progress io.Writer) (medians [3]float64, err error) {
 	kind := "sequence"
 	if f.name == "workflow" {
@@ -149,7 +150,7 @@ func (f zeroFlow) measure(ctx context.Context, n cluster.Namespace, rounds int, 
 	return medians, nil
 }
 
-// awaitZero waits until no step has a pod. It ends the terminating ones, whose queue-proxy would drain for half a minute.
+// awaitZero waits until no step has a pod. It kills terminating pods, whose queue-proxy would drain for half a minute.
 func awaitZero(ctx context.Context, n cluster.Namespace) error {
 	const steps = "--selector=serving.knative.dev/service"
 	if err := n.Kubectl(ctx, nil, "wait", "deployment", steps, "--for=jsonpath={.spec.replicas}=0", "--timeout=5m"); err != nil {

@@ -52,7 +52,7 @@ type Hop struct {
 	Error   string `json:"error,omitempty"`
 	// Answer is the beginning of a failing step's response.
 	Answer string `json:"answer,omitempty"`
-	// ColdStart is the part of Took that the call waited for a pod to start.
+	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Slow is set if the call took several times longer than usual.
 	Slow bool `json:"slow,omitempty"`
@@ -63,7 +63,7 @@ type Hop struct {
 	Answered     bool   `json:"answered,omitempty"`
 	AnswerID     string `json:"answerId,omitempty"`
 	AnswerSource string `json:"answerSource,omitempty"`
-	// Task is the path of the workflow task that this hop concerns: the one that called, failed or is waiting. Began lists the
+	// Task is the path of the workflow task that this hop concerns: the task that called, failed or is waiting. Began lists the
 	// tasks started since the run's previous hop. A very long list is truncated.
 	Task  string  `json:"task,omitempty"`
 	Began []Begun `json:"began,omitempty"`

@@ -18,7 +18,7 @@ type Hour struct {
 	Channel      string    `json:"channel"`
 	Subscription string    `json:"subscription"`
 	Last         time.Time `json:"last"`
-	// Calls counts the step's calls, and Failed those that failed.
+	// Calls counts the step's calls, and Failed counts its failed calls.
 	Calls  [HourMinutes]int64 `json:"calls"`
 	Failed [HourMinutes]int64 `json:"failed"`
 	// Lag counts the events that were unacked, awaiting a late answer or waiting in a join. It is -1 if unknown.

@@ -42,7 +42,7 @@ type Join struct {
 	// events.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
-	// Keys is the total number of waits. Waits lists those that match the query.
+	// Keys is the total number of waits. Waits lists the waits that match the query.
 	Keys  int    `json:"keys"`
 	Waits []Wait `json:"waits,omitempty"`
 }

@@ -37,7 +37,7 @@ type Now struct {
 	LetterSource string `json:"letterSource,omitempty"`
 	// StepRemoved is set if a redrive of the dead letter needs Choice.SkipRemoved.
 	StepRemoved bool `json:"stepRemoved,omitempty"`
-	// Caught describes the first few errors that the run's catches took, if it is in history.
+	// Caught describes the first few errors that the run's catch clauses handled. It is set only for runs in history.
 	Caught []string `json:"caught,omitempty"`
 	// Seen lists the steps that have answered, in order. A step that failed is listed once it has been removed.
 	Seen []string `json:"seenBy"`

@@ -19,7 +19,7 @@ const (
 	CountsPath    = "/api/v1/history/counts" // returns one history.Count per line
 	RecordedPath  = "/api/v1/history/run"    // returns one Recorded
 	ForgetPath    = "/api/v1/history/forget" // returns one Forgotten
-	// ForgottenPath notifies a process that another one has erased a run, so that it hides the run's calls still in its memory.
+	// ForgottenPath notifies a process that a peer has erased a run, so that it hides the run's calls still in its memory.
 	ForgottenPath = "/api/v1/history/forgotten"
 	// WhyPath returns one Seen for an id, combining history, the store and recent calls.
 	WhyPath = "/api/v1/history/why"

@@ -127,7 +127,7 @@ func (f *RunFilter) addTo(q url.Values) url.Values {
 		}
 	}
 	for name, value := range f.Labels {
-		if name == history.CaughtLabel { // so that an older release refuses the question, instead of finding no run
+		if name == history.CaughtLabel { // so that an older release rejects the query, instead of finding no run
 			q.Set("caught", value)
 		} else {
 			q.Add(labelParameter, name+"="+value)

@@ -9,12 +9,12 @@ import (
 type Servers struct {
 	Target string `json:"target,omitempty"`
 	Pods   []Pod  `json:"pods,omitempty"`
-	// ByURL is why the URL is called instead of a pod. Warning says that a limit for each pod is not kept, and why.
+	// ByURL is why the URL is called instead of a pod. Warning says that a per-pod limit is not enforced, and why.
 	ByURL   string `json:"byUrl,omitempty"`
 	Warning string `json:"warning,omitempty"`
 }
 
-// Pod is one of the Servers. Calls are those under way, and Rate is the recent calls per second; both cover all steps of the pod.
+// Pod is one of the Servers. Calls counts its calls in flight, and Rate is the recent calls per second; both cover all steps of the pod.
 type Pod struct {
 	Name  string  `json:"name"`
 	Calls int     `json:"calls"`
@@ -23,7 +23,7 @@ type Pod struct {
 	LeftOut string `json:"leftOut,omitempty"`
 }
 
-// AddServers adds to all what another process says about the same step.
+// AddServers merges two processes' reports about the same step.
 func AddServers(all, more []Servers) []Servers {
 	for _, other := range more {
 		i := slices.IndexFunc(all, func(own Servers) bool { return own.Target == other.Target })

@@ -29,9 +29,9 @@ type Shadow struct {
 	ShadowName string `json:"shadowName,omitempty"`
 	// Since is when the comparison began.
 	Since time.Time `json:"since"`
-	// Compared counts the events that both services answered, and Different those whose answers differed. Failed counts the
-	// events that the shadow did not answer; Problem is the latest such error. Skipped counts the events not sent to the shadow
-	// for lack of capacity.
+	// Compared counts the events that both services answered. Different is how many of them got different answers. Failed counts
+	// the events that the shadow did not answer; Problem is the latest such error. Skipped counts the events not sent to the
+	// shadow for lack of capacity.
 	Compared  int64  `json:"compared"`
 	Different int64  `json:"different"`
 	Failed    int64  `json:"failed"`
@@ -46,7 +46,7 @@ type Shadow struct {
 
 // Difference is a field in which the answers of a step and its shadow differ.
 type Difference struct {
-	// At names what differs: "status", "type" or "data". If data was requested, it is a full path such as "data.price".
+	// At names the part that differs: "status", "type" or "data". If data was requested, it is a full path such as "data.price".
 	At     string `json:"at"`
 	Events int64  `json:"events"`
 	// ID and Source identify the last event with this difference. Step and Shadow are the values that each returned.

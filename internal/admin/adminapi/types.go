@@ -51,15 +51,15 @@ type Step struct {
 	// PerKey is set if the channel delivers the events of each key in order.
 	PerKey bool `json:"perKey,omitempty"`
 
-	// Lag counts the unacked events, including those in Waiting. Oldest is when the oldest was stored, or nil if there are none.
+	// Lag counts the unacked events, including the events in Waiting. Oldest is when the oldest was stored, or nil if there are none.
 	Lag    int64      `json:"lag"`
 	Oldest *time.Time `json:"oldest,omitempty"`
 	// Waiting counts the events stored in a side log until their next attempt.
 	Waiting int64 `json:"waiting"`
 	// Later counts the events that request delayed delivery. They are not included in Lag.
 	Later int64 `json:"later,omitempty"`
-	// Unanswered counts the runs waiting for the step's asynchronous answer, and Unjoined those waiting in its join. Neither is
-	// included in Lag. Both kinds are stored in the step's join, so only the join's leader process reports them.
+	// Unanswered counts the runs waiting for the step's asynchronous answer, and Unjoined counts the runs waiting in its join.
+	// Neither is included in Lag. Both kinds are stored in the step's join, so only the join's leader process reports them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
 	// Limited counts the runs waiting for a per-key limit. Like Unanswered, it is not in Lag, and only the leader reports it.
@@ -80,7 +80,7 @@ type Step struct {
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
 	DeadLetters int64 `json:"deadLetters"`
-	// DeadOfRemoved counts those DeadLetters that belong to a removed step, and are only stored at this one.
+	// DeadOfRemoved is how many of DeadLetters belong to a removed step, and are merely stored at this step.
 	DeadOfRemoved int64 `json:"deadOfRemoved,omitempty"`
 	// Paused is set while events are stored but not delivered.
 	Paused bool `json:"paused"`
@@ -94,9 +94,9 @@ type Step struct {
 	Next string `json:"next,omitempty"`
 	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
 	Apart string `json:"apart,omitempty"`
-	// StandIn is why the Knative Service that should stand in for the step is not used, and what to do about it.
+	// StandIn explains why the step's stand-in (a Knative Service) is not used, and how to fix that.
 	StandIn string `json:"standIn,omitempty"`
-	// Proxies is about how many proxies a call of the step passes: Serving's, or a mesh's.
+	// Proxies estimates how many proxies, of Knative Serving or a mesh, a call to the step passes through.
 	Proxies int `json:"proxies,omitempty"`
 	// RoundTrip is the minimum network round-trip time to the step, or 0 if unknown.
 	RoundTrip time.Duration `json:"roundTripNs,omitempty"`
@@ -183,7 +183,7 @@ func Causes() []string {
 
 // Progress reports how far a redrive, drop or replay has got.
 type Progress struct {
-	// Of counts all stored dead letters, Looked the ones examined so far, and Done the ones resent or dropped.
+	// "Of" counts all stored dead letters. Looked is how many were examined so far, and Done is how many were resent or dropped.
 	Of     int64 `json:"of"`
 	Looked int64 `json:"looked"`
 	Done   int64 `json:"done"`

@@ -31,7 +31,7 @@ const MostCounted = 10_000
 
 // Task describes the structure of a workflow task. It omits arguments, expressions and credentials.
 type Task struct {
-	// Path identifies the task by its name and those of its enclosing tasks, such as "deliver/ship" or "deliver/catch/refund".
+	// Path identifies the task by its name and the names of its enclosing tasks, such as "deliver/ship" or "deliver/catch/refund".
 	Path string `json:"path"`
 	Name string `json:"name"`
 	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".

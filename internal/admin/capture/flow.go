@@ -55,8 +55,8 @@ func Among(objects []map[string]any) Source {
 // maxObjects limits the objects captured for a flow, because each one costs a request.
 const maxObjects = 500
 
-// Flow fetches the Kubernetes objects that own the given channels ("namespace/name"), and all objects that those refer to. It
-// strips secrets and cluster-only fields. missing lists the objects that could not be fetched, with the reasons.
+// Flow fetches the Kubernetes objects that own the given channels ("namespace/name"), and all objects that the owners refer to.
+// It strips secrets and cluster-only fields. missing lists the objects that could not be fetched, with the reasons.
 func Flow(ctx context.Context, from Source, channels []string) (objects []map[string]any, missing []string) {
 	f := &flow{from: from, known: make(map[string]bool)}
 	for _, c := range channels {
@@ -255,7 +255,7 @@ func Plain(o map[string]any) map[string]any {
 	return out
 }
 
-// annotations returns those of o's annotations that Sidestep reads.
+// annotations returns the annotations of o that Sidestep reads.
 func annotations(o map[string]any) map[string]any {
 	out := make(map[string]any)
 	meta, _ := o["metadata"].(map[string]any)

@@ -20,8 +20,8 @@ const (
 	worthBytes = 100 << 20
 )
 
-// Dispatchers cannot see how much of a call its proxies take. These costs of one proxy are derived from the times of five Knative
-// Services and of one in docs/performance.md.
+// Dispatchers cannot measure the time that a call spends in proxies. These per-proxy estimates come from docs/performance.md, by
+// comparing five Knative Services with a single Service.
 const (
 	proxyPerCall = 700 * time.Microsecond
 	proxyPerMiB  = 2500 * time.Microsecond
@@ -35,11 +35,10 @@ type advice struct {
 	// summed over the steps.
 	Between time.Duration `json:"betweenNs"`
 	Network time.Duration `json:"networkNs"`
-	// Proxies is the estimated time in the proxies that calls no longer pass. Cold is what an event saves besides if it finds the
-	// steps at zero.
+	// Proxies is the estimated time saved by bypassing proxies. Cold is the additional time saved if the steps have scaled to zero.
 	Proxies time.Duration `json:"proxiesNs"`
 	Cold    time.Duration `json:"coldStartsNs"`
-	// Copied is the data of an event that the first step gets as a link now, and that would be copied into the pod.
+	// Copied is the bytes per event that would be copied into the pod. At present the first step gets that data as a link.
 	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
@@ -104,7 +103,7 @@ func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]a
 type link struct {
 	from, to *flowStep
 	between  []time.Duration
-	took     []time.Duration // of the calls to the second step
+	took     []time.Duration // durations of the calls to the second step
 	bytes    int64           // total data that came from the first step, and went to the second
 	linked   int64           // total data that the first step got by reference
 }
@@ -175,13 +174,13 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 	return l
 }
 
-// add measures one event by its calls of the two steps.
+// add records one event's calls to the two steps.
 func (l *link) add(from, to *adminapi.Hop) {
 	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took-to.ColdStart)
 	if from.Reference {
 		l.linked += from.Bytes
 	}
-	if !from.Reference || from.Bytes != to.Bytes { // else the step has answered with its link
+	if !from.Reference || from.Bytes != to.Bytes { // skip a step that only answered with the link that it was given
 		l.bytes += to.Bytes
 	}
 	if !to.Reference {
@@ -189,13 +188,14 @@ func (l *link) add(from, to *adminapi.Hop) {
 	}
 }
 
-// inProxies estimates how long a call of the second step is in proxies. The step itself takes no less than one of them.
+// inProxies estimates the time that a call to the second step spends in proxies. It assumes that no proxy is slower than the step.
 func (l *link) inProxies() time.Duration {
 	n, mib := time.Duration(l.to.Proxies), float64(l.bytes)/float64(2*len(l.took))/(1<<20)
 	return n * min(proxyPerCall+time.Duration(mib*float64(proxyPerMiB)), l.took[len(l.took)/2]/(n+1))
 }
 
-// coldStartsSaved returns the median time that events waited for cold starts, beyond the longest one, which one pod has too.
+// coldStartsSaved returns the median cold start time that a shared pod would save per event. The longest cold start is not saved,
+// because the shared pod has to start too.
 func coldStartsSaved(steps []*flowStep, events []adminapi.Event) time.Duration {
 	var saved []time.Duration
 	for _, e := range events {

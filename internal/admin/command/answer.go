@@ -22,7 +22,7 @@ type flowAnswer struct {
 	// ID is the id of the event that was sent.
 	ID     string `json:"id"`
 	Status int    `json:"status"`
-	// Repeat is set if an event with this source and id was accepted before, so that this one starts no run.
+	// Repeat is set if an event with this source and id was accepted before. The duplicate starts no run.
 	Repeat bool `json:"repeat,omitempty"`
 	// Location is where the answer can be fetched later, relative to the flow's address.
 	Location   string            `json:"location,omitempty"`

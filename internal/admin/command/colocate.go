@@ -19,11 +19,11 @@ import (
 
 // Colocation is a request to put steps into one pod, and its result.
 type Colocation struct {
-	// Namespace and Name are those of the workload to make.
+	// Namespace and Name identify the workload to create.
 	Namespace string          `json:"namespace"`
 	Name      string          `json:"name"`
 	Steps     []ColocatedStep `json:"-"`
-	// Objects is the YAML to apply, and Notes is what the user should know about it.
+	// Objects is the YAML to apply. Notes holds remarks for the user.
 	Objects string   `json:"objects"`
 	Notes   []string `json:"notes"`
 }
@@ -45,11 +45,11 @@ func (c *Colocation) LeaveOut(step, why string) { c.Note("%s is left out: %s.", 
 var (
 	// ErrTooFewSteps ends a Colocation that would gain nothing.
 	ErrTooFewSteps = errors.New("no two of these steps can share a pod")
-	// ErrKnative is the answer of Fleet.Together for steps that only Fleet.Colocate can merge.
+	// ErrKnative is returned by Fleet.Together for steps that only Fleet.Colocate can merge.
 	ErrKnative = errors.New("a step is a Knative Service")
 )
 
-// ObjectName makes a DNS label of a name, short enough for the suffixes that Serving adds.
+// ObjectName converts a name to a DNS label that is short enough for the suffixes that Serving adds.
 func ObjectName(name string) string {
 	if len(name) <= 50 && !strings.Contains(name, ".") {
 		return name
@@ -111,7 +111,7 @@ func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []strin
 	return err
 }
 
-// colocationOf returns the request for the named steps of a flow, without those that dispatchers never call within a pod.
+// colocationOf returns the request for the named steps of a flow. It omits steps that dispatchers never call within a pod.
 func colocationOf(all []adminapi.Step, names []string) (*Colocation, error) {
 	named := make(map[string]bool)
 	for _, name := range names {

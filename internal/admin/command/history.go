@@ -62,7 +62,7 @@ func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c admi
 		return usagef("--%w", err)
 	}
 	all := &mergedFleet{a, f}
-	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // no such flow exists now, but accept a deleted one that has history
+	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // no such flow exists now, but accept a deleted flow that has history
 		c.Flow = args[0]
 		if some, _ := all.Summaries(ctx, adminapi.Choice{Flow: c.Flow, Limit: 1}, adminapi.RunFilter{}); len(some) == 0 {
 			return unknown
@@ -90,7 +90,7 @@ func (a *app) warn(notes []string) {
 // maxGaps is how many gaps in history are listed individually.
 const maxGaps = 3
 
-// lacks returns warnings about what is missing from history in the filter's time range.
+// lacks returns warnings about gaps in history within the filter's time range.
 func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 	if r.Away != "" {
 		return []string{r.Away}

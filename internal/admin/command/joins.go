@@ -19,7 +19,7 @@ import (
 // listedWaits is the default for --limit: how many waiting keys are listed per join.
 const listedWaits = 10
 
-// notLed is the reason shown to the user when no queried dispatcher can list what is waiting in a join.
+// notLed is the reason shown to the user when no queried dispatcher can list a join's waits.
 const notLed = "its step is paused, or another dispatcher leads it"
 
 func (a *app) joinsCommand() *cobra.Command {

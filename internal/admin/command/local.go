@@ -41,7 +41,8 @@ func (a *app) localCommands() (all []*cobra.Command) {
 	return all
 }
 
-// describeLocal gives cobra the flags of the Local that the arguments name, if any, in place of the global flags, which it refuses.
+// describeLocal gives cobra the flags of the Local subcommand in the arguments, if any. They replace the global flags, which a
+// Local rejects.
 func (a *app) describeLocal(ctx context.Context, root *cobra.Command) {
 	args := a.Args
 	if len(args) > 0 && (args[0] == "help" || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd)) {

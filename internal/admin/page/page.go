@@ -38,7 +38,7 @@ const otherName = "call this address by its IP address, as localhost, or by the 
 type Page struct {
 	// Payloads allows browsers to see event data.
 	Payloads bool
-	// Place is a short label for what the page shows, such as a cluster. It is empty for the local process.
+	// Place is a short label for the source of the page's data, such as a cluster. It is empty for the local process.
 	Place string
 	// Name is the host name that the admin server listens on. It is empty if the listen address has no host name.
 	Name string

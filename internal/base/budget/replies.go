@@ -39,8 +39,8 @@ func (r *Replies) Adopt(other *Replies) {
 	other.coming = 0
 }
 
-// Came charges the budget n bytes in total for a reply that has been read completely, counting what Take reserved for it. Only
-// the last two replies stay charged, so Came releases the one before them.
+// Came charges the budget n bytes in total for a reply that has been read completely, counting the bytes that Take reserved for
+// it. Only the last two replies stay charged, so Came releases the reply before them.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)

@@ -2,11 +2,11 @@ package budget
 
 import "sync"
 
-// This file divides a limited resource among namespaces, without ever having to take back what it has granted.
+// This file divides a limited resource among namespaces, without ever having to revoke a grant.
 //
 // While total usage is below the limit, every request is admitted. Beyond the limit there is a reserve of another 50%. A
-// namespace may draw on it only while its own usage is less than what is left of the reserve. So a namespace that used up the
-// limit is refused, but a second one still gets a quarter of the limit, a third an eighth, and so on.
+// namespace may draw on it only while its own usage is less than the remaining reserve. So a namespace that used up the limit is
+// refused, but a second namespace still gets a quarter of the limit, a third an eighth, and so on.
 
 // Usage tracks how much of a resource each namespace holds. The zero value is empty. It is safe for concurrent use.
 type Usage struct {

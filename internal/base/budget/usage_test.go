@@ -16,6 +16,6 @@ func TestUsage_LeavesRoomForTheNextNamespace(t *testing.T) {
 		if got != want {
 			t.Errorf("namespace %d gets %d, want %d", i, got, want)
 		}
-		u.Add("0", limit) // push namespace "0" over the limit, which must not reduce what the later ones get
+		u.Add("0", limit) // push namespace "0" over the limit, which must not reduce the shares of later namespaces
 	}
 }

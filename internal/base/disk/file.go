@@ -30,7 +30,7 @@ type SpoolFile struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	size    int64
-	after   io.Reader // what readers continue with at the end of the file; nil until Fill returns
+	after   io.Reader // readers continue here at the end of the file; nil until Fill returns
 	users   int       // reference count: the owner plus each open SpoolReader
 }
 
@@ -58,7 +58,7 @@ var parts = sync.Pool{New: func() any { return new([PartSize]byte) }}
 
 // Fill copies all of src to the file. It may return ErrOverflow or a read error from src. Readers also get the read error.
 func (f *SpoolFile) Fill(src io.Reader) error {
-	var after io.Reader = ending{io.ErrUnexpectedEOF} // what readers see if Fill panics
+	var after io.Reader = ending{io.ErrUnexpectedEOF} // readers get this error if Fill panics
 	defer f.update(func() { f.after = after })
 	part, _ := parts.Get().(*[PartSize]byte)
 	defer parts.Put(part)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Secret returns the content of a secret's file without what editors add: a byte order mark and a final line break.
+// Secret strips the byte order mark and the final line break that an editor may have added to a secret's file.
 func Secret(content string) string {
 	return strings.TrimRight(strings.TrimPrefix(content, "\ufeff"), "\r\n")
 }

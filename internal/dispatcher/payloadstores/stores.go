@@ -226,8 +226,8 @@ func (s *Stores) Use(ctx context.Context, url string) error {
 	return s.room.Use(s.withUnopened(s.open), id)
 }
 
-// Follow opens the stores that another process has listed in the Ledger, and closes those that are no longer listed. It never
-// writes to the Ledger.
+// Follow opens the stores that another process has listed in the Ledger, and closes the stores that are no longer listed. It
+// never writes to the Ledger.
 func (s *Stores) Follow(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -95,7 +95,7 @@ type Settings struct {
 	Tuning channel.Tuning
 	// Routing is the policy for balancing calls across pods.
 	Routing balance.Policy
-	// ByURL turns off the choice among the pods of a Service.
+	// ByURL makes calls go to a Service's URL, instead of to a pod that Sidestep chooses.
 	ByURL bool
 	// History limits the in-memory history of recent events.
 	History telemetry.HistoryLimits
@@ -150,7 +150,7 @@ type Life struct {
 	Handlers map[string]http.Handler
 	// StepName, if set, returns the display name of the step at an address, or "" if the step has no name.
 	StepName func(address string) string
-	// Describe, if set, adds to a listed step what the cluster says about its address.
+	// Describe, if set, completes a listed step with the cluster's information about the step's address.
 	Describe func(step *adminapi.Step, address string)
 	// Front, if set, is middleware that wraps the admin server's handler.
 	Front func(http.Handler) http.Handler

@@ -213,7 +213,7 @@ func progressOf(tell func(adminapi.Progress)) func(channel.LetterProgress) {
 	}
 }
 
-// ended converts the error of an interrupted redrive or drop into one that tells the user how to continue.
+// ended converts the error of an interrupted redrive or drop into an error that tells the user how to continue.
 func ended(err error) error {
 	switch {
 	case err == nil:

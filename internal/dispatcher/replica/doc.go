@@ -18,7 +18,7 @@
 //
 // On shutdown a replica becomes unready at once, but keeps serving for Linger, because senders take that long to notice. During
 // that time each response closes its connection, so that senders reconnect to other replicas. The replica then stops accepting
-// events, waits up to Drain for those in flight, and returns the rest to the broker. Life.Run and the admin server stop last.
+// events, waits up to Drain for the events in flight, and returns the rest to the broker. Life.Run and the admin server stop last.
 //
 // # Goroutines
 //

@@ -23,7 +23,7 @@ import (
 const erasedAtOnce = 16
 
 // The eraser stops reading a long run's history after pagingTimeout, or once it has found maxAnswers stored answers. That leaves
-// it time to erase what it has found.
+// it time to erase the data found so far.
 const (
 	pagingTimeout = 20 * time.Second
 	maxAnswers    = 20_000

@@ -22,7 +22,7 @@ type operator struct {
 	life *Life
 }
 
-// locator is a backend that is made of several. See swapbackend.Backend.Location.
+// locator is a backend that combines several backends. See swapbackend.Backend.Location.
 type locator interface {
 	Location(log string) (at, target string)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/trap"
 )
 
-// Servers returns how a subscription's step is called, or each target of its workflow. It omits those that are a single server.
+// Servers describes the pods behind a subscription's step, or behind each target of its workflow. It omits single-server targets.
 func (r *Replica) Servers(s *channel.Subscription) (all []adminapi.Servers) {
 	add := func(name string, t *egress.Target) {
 		d := r.engine.Servers.Describe(t)

@@ -147,7 +147,8 @@ func (o *operator) cancelled(c *adminapi.Choice) (all []adminapi.Run) {
 // runsRecounted is the maximum number of waiting events that one call of uncountCancelled reads.
 const runsRecounted = 1000
 
-// uncountCancelled takes cancelled runs out of the backlogs in statuses, as their records stay until they are due. It is best effort.
+// uncountCancelled subtracts cancelled runs from the backlogs in statuses. A cancelled run's record stays in the log until it is
+// due, and would otherwise be counted. The correction is best effort.
 func (o *operator) uncountCancelled(ctx context.Context, statuses []channel.Status) {
 	affected, recounted, remaining := make(map[string]bool), make(map[string]*channel.Status), int64(runsRecounted)
 	for _, c := range o.Dispatcher.Cancellations() {

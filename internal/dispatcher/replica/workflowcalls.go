@@ -33,7 +33,7 @@ func isOfThisMachine(ip netip.Addr) bool {
 }
 
 // notForWorkflows rejects calls from workflows, which it recognizes by a header. This catches the calls that refuseAdmin cannot
-// recognize by address: those from other dispatchers, and those through a Service or a proxy.
+// recognize by address: calls from other dispatchers, and calls through a Service or a proxy.
 func notForWorkflows(admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Values(egress.CallHeader) != nil {

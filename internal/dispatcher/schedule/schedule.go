@@ -45,7 +45,7 @@ func New(logger *slog.Logger) *Scheduler {
 	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1), paused: func(string) bool { return false }}
 }
 
-// Use replaces the schedules with those of a newly applied table. It must not be called concurrently.
+// Use switches to the schedules of a newly applied table. It must not be called concurrently.
 func (s *Scheduler) Use(t *channel.Table) {
 	versions := make(map[string]version)
 	for _, c := range t.Channels {

@@ -47,7 +47,7 @@ func (f *follower) followTimes(ctx context.Context, since time.Time) (handled ti
 
 func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
 	if f.paused(f.uid) {
-		return errPaused // store nothing, or all the times of the pause would run at once after it
+		return errPaused // store nothing; otherwise all runs scheduled during the pause would start together when it ends
 	}
 	next, overlaps := f.schedule.Next(due), false
 	if f.schedule.SkipsOverlap {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The first and the longest pause of a pod that fails, and between the dials to a pod that cannot be reached.
+// Backoff bounds: how long a failing pod gets no calls, and how long to wait between dials to an unreachable pod.
 const (
 	firstRest, maxRest     = 10 * time.Millisecond, time.Second
 	firstRedial, maxRedial = 100 * time.Millisecond, 2 * time.Second
@@ -69,7 +69,7 @@ func (c *call) End(h egress.Health) (outlier bool) {
 	return m.resting
 }
 
-// learn records what a call has shown about m, and returns what the balancer should count.
+// learn updates m's health after a call, and returns the result to report to the balancer.
 func (g *Group) learn(m *member, h egress.Health) balance.Result {
 	switch {
 	case h == egress.HealthUnknown, m.gone:
@@ -92,8 +92,8 @@ func (g *Group) learn(m *member, h egress.Health) balance.Result {
 	return balance.Abandoned
 }
 
-// rest leaves m out for a moment from its second failure in a row on. A pod that fails quickly looks idle, and would attract all
-// calls. The balancer does not prevent that alone, as it ejects at most half of the pods, and none that is merely overloaded.
+// rest briefly stops calls to m after two or more failures in a row. A pod that fails quickly looks idle, and would attract all
+// calls. The balancer alone cannot prevent that: it ejects at most half of the pods, and never a pod that is merely overloaded.
 func (g *Group) rest(m *member) {
 	if m.resting || m.failures < 2 {
 		return
@@ -107,12 +107,12 @@ func (g *Group) rest(m *member) {
 	})
 }
 
-// redial leaves m out until it accepts a connection.
+// redial stops calls to m until m accepts a connection.
 func (g *Group) redial(m *member) {
 	if m.redial != nil {
 		return
 	}
-	ctx, stop := context.WithCancel(context.Background()) // it outlives the call, and ends when the pod is removed
+	ctx, stop := context.WithCancel(context.Background()) // the dialing outlives the call, and ends when the pod is removed
 	m.redial = stop
 	address := m.Address
 	g.view.dialing.Go(func() {

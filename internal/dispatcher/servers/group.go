@@ -23,10 +23,10 @@ type Group struct {
 
 	mu      sync.Mutex
 	listed  []*member
-	byID    map[string]*member // the listed pods, and former ones that still have calls
+	byID    map[string]*member // the listed pods, and removed pods that still have calls
 	url     member             // stands in for pods that cannot be reached
 	alone   bool               // nothing is known but the URL
-	limit   int                // the limit that the newest waiting call has brought
+	limit   int                // the per-pod limit passed to the latest Await
 	waiting []*waiter
 	present chan struct{} // closed when a pod appears; nil if nobody waits for that
 	picking struct {      // the arguments of allows
@@ -40,7 +40,7 @@ type member struct {
 	*Pod
 	gone     bool
 	calls    int
-	failures int                // in a row
+	failures int                // consecutive failures
 	resting  bool               // see Group.rest
 	redial   context.CancelFunc // set while the pod accepts no connections
 }
@@ -118,7 +118,7 @@ func (g *Group) TakeWith(key string, limit int, headers []event.Attribute) egres
 	return c
 }
 
-// take reserves a pod. It takes one that is left out only if no pod is well, because trying is then better than waiting.
+// take reserves a pod. It picks a failing pod only if no pod is healthy, because trying is then better than waiting.
 func (g *Group) take(key string, limit int) *call {
 	g.picking.limit, g.picking.anyway = limit, false
 	choice, ok := g.set.PickAmong(key, g.allowed, false)
@@ -187,7 +187,7 @@ func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replic
 		case c := <-w.granted:
 			return c, nil
 		case <-ctx.Done():
-		case <-time.After(egress.PlaceWait): // nothing announces the end of an ejection
+		case <-time.After(egress.PlaceWait): // poll, because nothing signals the end of an ejection
 		}
 		if err := g.recheck(w, context.Cause(ctx)); err != nil {
 			return nil, err
@@ -195,7 +195,7 @@ func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replic
 	}
 }
 
-// recheck takes w out of the queue and returns why, if its context has ended or there is no pod. A waiter that has a pod stays.
+// recheck dequeues w and returns an error if w's context has ended or no pod exists. It returns nil if w was already granted a pod.
 func (g *Group) recheck(w *waiter, ended error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

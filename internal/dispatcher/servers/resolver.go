@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// Names are looked up every lookupPause, or less often if there are so many that lookups would be closer than lookupGap.
+	// Each name is looked up every lookupPause. With many names, the pause grows to allow lookupGap per lookup.
 	lookupPause, lookupGap = 2 * time.Second, 20 * time.Millisecond
 	lookupTimeout          = 3 * time.Second
 	lookupsAtOnce          = 16
-	maxAddresses           = 1024 // of one name
+	maxAddresses           = 1024 // per name
 )
 
 // Declared is a Service as files declare it. A Pod without an ID stands for all addresses that its host has in DNS.
 type Declared struct {
 	Service
-	// Limited is set for a limit for each pod. Without one, a Service with a single pod is simply called by its URL.
+	// Limited is set if a per-pod limit applies. Without that limit, a Service with a single pod is simply called by its URL.
 	Limited bool
 }
 
@@ -120,7 +120,7 @@ func (r *Resolver) refresh(ctx context.Context, name string) {
 	for i := range ips {
 		ips[i] = ips[i].Unmap()
 	}
-	if slices.ContainsFunc(ips, netip.Addr.Is4) { // a server with both families must not count twice
+	if slices.ContainsFunc(ips, netip.Addr.Is4) { // prefer IPv4, so that a dual-stack server does not count twice
 		ips = slices.DeleteFunc(ips, netip.Addr.Is6)
 	}
 	slices.SortFunc(ips, netip.Addr.Compare)

@@ -154,7 +154,7 @@ func TestView_ChoosesAsTheSettingsSay(t *testing.T) {
 }
 
 func TestView_LeavesOutAPodThatFailsQuicklyUnlessAllDo(t *testing.T) {
-	for status, most := range map[int]int{500: 5, 503: 25} { // 503: nine while the pause doubles, and then one a second
+	for status, most := range map[int]int{500: 5, 503: 25} { // 503: nine calls while the pause doubles, and then one a second
 		inWorld(t, 0, "abc", func(w *world) {
 			w.add(w.status, "a", status)
 			w.start(100, 100*time.Millisecond)
@@ -210,7 +210,7 @@ func TestGroup_KeepsItsLimitWhilePodsComeAndGo(t *testing.T) {
 func TestClient_RenewsOnlyConnectionsToURLs(t *testing.T) {
 	for _, row := range [][3]string{{"http://url", "a", "a:1"}, {"http://url", "", "url:5"}, {"http://user@url", "a", "a:1"}, {"http://user@url", "", "url:3"}} {
 		inWorld(t, 0, row[1], func(w *world) {
-			w.target.URL = row[0] // a user makes it use net/http
+			w.target.URL = row[0] // a user name in the URL makes the Client use net/http
 			w.start(15, 2*time.Second)
 			w.want(w.dials, row[2])
 		})
@@ -264,7 +264,7 @@ func TestResolver_CountsTheAddressesOfOneFamily(t *testing.T) {
 	})
 }
 
-// BenchmarkTake measures what choosing adds to a call, at its worst: when all pods are busy.
+// BenchmarkTake measures the cost of choosing a pod in the worst case, when all pods are busy.
 func BenchmarkTake(b *testing.B) {
 	for _, n := range []int{1, 4, 100} {
 		b.Run(fmt.Sprint(n, "-pods"), func(b *testing.B) {

@@ -17,7 +17,7 @@ import (
 
 // Service is one port of a Service. It must not change once a View has it.
 type Service struct {
-	// Origins are the names of the Service, the usual one first. With ByURL, an Origin that has only a Host covers all ports.
+	// Origins are the names of the Service, the usual name first. With ByURL, an Origin that has only a Host covers all ports.
 	Origins []egress.Origin
 	Pods    []Pod
 	// ByURL, unless empty, is why the pods must not be chosen.
@@ -26,12 +26,12 @@ type Service struct {
 
 // Pod is a server behind an address.
 type Pod struct {
-	// ID is shared by all Services and chains that the pod serves. Name is for people.
+	// ID is shared by all Services and chains that the pod serves. Name is for display.
 	ID, Name string
-	// Address and Host are those of egress.Replica.
+	// Address and Host are documented in egress.Replica.
 	Address, Host string
 	Weight        int
-	// Probe is set if the pod's owner finds out whether it can be reached.
+	// Probe is set if the code that supplied the pod checks the pod's reachability itself.
 	Probe Probe
 }
 
@@ -42,7 +42,7 @@ type Probe interface {
 	Lost()
 }
 
-// Route is how a Knative Service is called: at the servers of its revisions, or by its URL for a reason.
+// Route says how a Knative Service is called: directly at its revisions' servers, or by its URL. ByURL then holds the reason.
 type Route struct {
 	Groups []*Group
 	ByURL  string
@@ -81,13 +81,13 @@ func (v *View) Close() {
 	v.dialing.Wait()
 }
 
-// Use sets how pods are chosen. With off, the Services of Set are called by their URLs.
+// Use sets the policy for choosing pods. If "off" is true, the Services passed to Set are called by their URLs.
 func (v *View) Use(p balance.Policy, off bool) error {
 	v.off.Store(off)
 	return v.Balancer.SetPolicy(p)
 }
 
-// Set replaces the Services. Pods that remain keep their state. Of two Services with one Origin, the first counts.
+// Set replaces the Services. Pods that remain keep their state. If two Services share an Origin, the first wins.
 func (v *View) Set(all []Service) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -142,8 +142,8 @@ func (v *View) find(o egress.Origin) (*Group, string) {
 	return v.find(egress.Origin{Host: o.Host, Port: o.Port})
 }
 
-// Replicas implements egress.Config.Replicas. Under a limit, an unknown origin counts as one pod. That also keeps the limit while
-// the table already has a Service that the View has not heard of.
+// Replicas implements egress.Config.Replicas. Under a per-pod limit, an unknown origin counts as one pod. So the limit also holds
+// for a new Service that is in the table but not yet in the View.
 func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 	if v.off.Load() {
 		return nil
@@ -167,8 +167,8 @@ func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 
 // Description says how a target is called.
 type Description struct {
-	// Chosen is set if Sidestep chooses among Pods, even if there is none. ByURL is why the URL is called, unless the target is
-	// simply a single server.
+	// Chosen is set if Sidestep picks the pod, even while Pods is empty. ByURL is the reason for calling the URL instead. It is
+	// empty if the target is simply a single server.
 	Chosen bool
 	ByURL  string
 	Pods   []State

@@ -23,7 +23,7 @@ type Annotations struct {
 	// PerPod and PerPodIgnored are egress.Target.MaxInFlightPerPod and PerPodIgnored.
 	PerPod        int
 	PerPodIgnored bool
-	// OwnPods is not an annotation. It makes LimitKey apply without a limit too, to tell the pods of Services at one URL apart.
+	// OwnPods is not an annotation. It applies LimitKey even without a limit, so that Services that share a URL keep separate pods.
 	OwnPods bool
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
@@ -50,7 +50,7 @@ func (a *Annotations) Limited() bool {
 	return a.MaxInFlight > 0 || a.PerPod > 0 || a.Rate > 0 || a.LimitBy != ""
 }
 
-// OfKnativeService turns a limit for each pod into a warning. Serving scales on the requests that it sees, so none may be held back.
+// OfKnativeService turns a per-pod limit into a warning. Serving scales on the requests that it sees, so none may be held back.
 func (a *Annotations) OfKnativeService() { a.PerPod, a.PerPodIgnored = 0, a.PerPod > 0 }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.

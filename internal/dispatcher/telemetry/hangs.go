@@ -12,7 +12,7 @@ import (
 )
 
 // A call to a hanging step is not reported as failed until it times out, which may take minutes. To warn earlier, TellHangs
-// checks the calls in flight every hangCheckInterval, and logs those older than hangThreshold.
+// checks the calls in flight every hangCheckInterval, and logs any call older than hangThreshold.
 const (
 	hangThreshold     = 10 * time.Second
 	hangCheckInterval = 2 * time.Second

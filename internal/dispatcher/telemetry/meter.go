@@ -41,7 +41,7 @@ func (s *meters) steps() map[string]*flow.Step {
 	defer v.Release()
 	all := make(map[string]*flow.Step)
 	for step := range v.Steps() {
-		// If two steps have the same key, prefer the one that is not removed. A removed step stays in the table while it drains.
+		// If two steps have the same key, prefer the step that is not removed. A removed step stays in the table while it drains.
 		if key := meterKey(step.Subscription, step.Identity()); all[key] == nil || all[key].Removed() {
 			all[key] = step
 		}
@@ -126,7 +126,7 @@ func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 	return m.(*meter)
 }
 
-// add creates and returns the meter for key. If the meter already exists, add returns that one.
+// add returns the meter for key, creating it if needed.
 func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
 	m, found := s.all.LoadOrStore(key, newMeter(key, c, sub, now))
 	if !found {

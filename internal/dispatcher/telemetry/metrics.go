@@ -71,7 +71,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// These labels, and those from kn_channel_name on below, copy Knative's own, so that existing dashboards work.
+			// These labels copy Knative's, so that existing dashboards work. So do kn_channel_name and the labels after it.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",

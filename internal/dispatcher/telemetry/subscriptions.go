@@ -172,8 +172,8 @@ func (s *SubscriptionMetrics) latest() []channel.Status {
 	return s.known
 }
 
-// Waiting returns the cached number of unacked events of all unpaused subscriptions, not counting those that wait for a retry. It
-// returns -1 if the cache is older than maxAge. It also starts a refresh in the background.
+// Waiting returns the cached number of unacked events of all unpaused subscriptions, not counting events that wait for a retry.
+// It returns -1 if the cache is older than maxAge. It also starts a refresh in the background.
 func (s *SubscriptionMetrics) Waiting(maxAge time.Duration) (events int64) {
 	select {
 	case s.ask <- struct{}{}:

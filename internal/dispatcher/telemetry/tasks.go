@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// maxTasks limits the task labels per workflow. It is twice what one definition may have, as later versions can add new names.
+// maxTasks limits the task labels per workflow. It is twice the limit for one definition, as later versions can add new names.
 const maxTasks = 512
 
 // otherTask is the label for all tasks beyond maxTasks. It cannot collide with a real task path.

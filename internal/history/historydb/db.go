@@ -64,7 +64,7 @@ func SQLite(open func(file string) (*sql.DB, error), file string, logger *slog.L
 	})
 }
 
-// PostgreSQL returns a DB backed by a server, which many processes may share. An empty searchPath means that of the connection.
+// PostgreSQL returns a DB backed by a server, which many processes may share. An empty searchPath means the connection's default.
 func PostgreSQL(connect func() (*sql.DB, error), searchPath string, logger *slog.Logger) *DB {
 	d := *postgres
 	if searchPath != "" {

@@ -13,10 +13,10 @@ type dialect struct {
 	types *strings.Replacer
 	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
 	begin, lockSchema string
-	// setPath, if not empty, chooses the schema until the transaction ends.
+	// setPath, if not empty, is a statement that selects the schema for the current transaction.
 	setPath string
-	// prepares is set if the writer keeps prepared statements. It cannot in PostgreSQL, where a pooler such as PgBouncer may give
-	// each transaction another session.
+	// prepares is set if the writer keeps prepared statements. It is false for PostgreSQL, where a pooler such as PgBouncer may
+	// give each transaction a different session.
 	prepares bool
 	// forUpdate makes a query lock its rows.
 	forUpdate string

@@ -142,7 +142,7 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 	return s
 }
 
-// withLabels adds q's label filters, except the one that the span already covers.
+// withLabels adds q's label filters, except the filter that the span already covers.
 func (s *selection) withLabels(p span, q *history.Query) *selection {
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
 		if p.index != byLabel || p.args[0] != fit(name) {
@@ -204,8 +204,8 @@ func (r *reader) resolveNumbers(q *history.Query) error {
 	return nil
 }
 
-// spansEndedSince returns the ranges in which runs can have ended since a time. Ends have no index, but a run's pace says how long
-// before its end it can have started.
+// spansEndedSince returns the index ranges that cover all runs that ended since the given time. End times are not indexed, but a
+// run's duration bucket (its pace) bounds how much earlier the run started.
 func spansEndedSince(since time.Time) []span {
 	recent := since.Add(-paces[0]).UnixMicro()
 	spans := []span{{"started", "r.started >= ?", []any{recent}}}

@@ -89,7 +89,7 @@ func gather(entries []history.Entry) (runs [][]*activation) {
 	return runs
 }
 
-// known holds what the database already stores about the runs in a batch.
+// known holds the database's existing data about the runs in a batch.
 type known struct {
 	rows        map[history.Key]*row
 	forgotten   map[history.Key]int64 // for runs erased by Forget: ignore entries that began up to this time (Unix µs)

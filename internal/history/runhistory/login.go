@@ -16,12 +16,12 @@ import (
 // tlsParameters maps the keys of a Secret to the PostgreSQL URL parameters that take those files.
 var tlsParameters = map[string]string{"ca.crt": "sslrootcert", "tls.crt": "sslcert", "tls.key": "sslkey"}
 
-// openPostgres takes search_path out of the URL, and has each transaction set it. A pooler refuses it as a connection's parameter.
+// openPostgres removes search_path from the URL and sets it in each transaction, because poolers reject it as a connection parameter.
 func (k *Keeper) openPostgres(p manifest.Postgres) *historydb.DB {
 	address, query, _ := strings.Cut(p.URL, "?")
 	parameters, searchPath := strings.Split(query, "&"), ""
 	if i := slices.IndexFunc(parameters, func(s string) bool { return strings.HasPrefix(s, "search_path=") }); i >= 0 {
-		if path, err := url.PathUnescape(strings.TrimPrefix(parameters[i], "search_path=")); err == nil { // else the driver reports it
+		if path, err := url.PathUnescape(strings.TrimPrefix(parameters[i], "search_path=")); err == nil { // the driver reports an invalid value
 			searchPath, p.URL = path, strings.TrimSuffix(address+"?"+strings.Join(slices.Delete(parameters, i, i+1), "&"), "?")
 		}
 	}

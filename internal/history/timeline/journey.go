@@ -111,7 +111,7 @@ func (j *Journey) Tally() Tally {
 // waits returns the periods that the event spent in a join, awaiting a late answer or delayed delivery, or as a dead letter.
 func (j *Journey) waits() (all []span) {
 	begin, end := j.begin(), j.end()
-	began := make(map[string]time.Duration) // start of each wait, keyed by join key or a dead letter's subscription or Sequence
+	began := make(map[string]time.Duration) // start of each wait, by join key; for dead letters, by subscription or Sequence
 	for i := range j.Hops {
 		h := &j.Hops[i]
 		start, key := h.Start.Sub(begin), h.For

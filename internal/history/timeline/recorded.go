@@ -227,7 +227,7 @@ func (t *hopBuilder) now() adminapi.Now {
 	return n
 }
 
-// caught describes the first distinct errors that catches took. The timeline has the others.
+// caught describes the first few distinct errors that catch clauses handled. The timeline shows the rest.
 func (t *hopBuilder) caught() (all []string) {
 	const most = 3
 	for i := 0; i < len(t.hops) && len(all) < most; i++ {
@@ -246,7 +246,8 @@ func (t *hopBuilder) seenBy() (steps []string) {
 	}
 	for i := range t.hops {
 		h := &t.hops[i]
-		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed // a step that only failed was removed
+		// If the run completed although a step only ever failed, that step was removed. It has still seen the event.
+		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed
 		if h.IsCall() && h.Leg == adminapi.ToStep && passed && !slices.Contains(steps, h.Task) {
 			steps = append(steps, h.Task)
 		}

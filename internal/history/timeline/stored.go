@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file corrects an event's position (where it is now) with what the store reports. The position derived from recorded
-// attempts is preferred, as it is more detailed and more current. The store is used where the attempts are inconclusive, as after
-// a restart or a change to the flow.
+// This file corrects an event's position (where it is now) with data from the store. The position derived from recorded attempts
+// is preferred, as it is more detailed and more current. The store is used where the attempts are inconclusive, as after a
+// restart or a change to the flow.
 
 // OfRun returns the position of a stored run.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {

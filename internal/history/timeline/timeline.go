@@ -165,14 +165,14 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	return r
 }
 
-// byReference adds how the data came, without hiding how the event came.
+// byReference notes in the row that the data was passed by reference, next to how the event itself arrived.
 func (r *row) byReference(h *adminapi.Hop) {
 	came, data := "stored", terminal.Size(h.Bytes)+" by reference"
 	switch h.Travel {
 	case adminapi.ShortCircuited:
 		came = "direct"
 	case adminapi.InPod:
-		came, data = "in pod", "by reference" // only the size of what entered the pod is known
+		came, data = "in pod", "by reference" // the size is known only for data that entered the pod
 	}
 	if h.Attempt > 1 || h.Failed() {
 		r.remark, r.short = r.remark+", "+data, r.remark
@@ -254,7 +254,7 @@ func Place(dest string) string {
 	return terminal.Text(address.Short(dest))
 }
 
-// channelName turns a generated channel name into one that the flow's author recognises, such as "step 2 of orders".
+// channelName turns a generated channel name into a name that the flow's author recognises, such as "step 2 of orders".
 func channelName(channel string) string {
 	flow, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, channel); {

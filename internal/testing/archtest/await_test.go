@@ -15,7 +15,7 @@ func TestTestsWaitWithPackageAwait(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS("../../..")
 	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
-		// Skip hack/, because some of its modules cannot import this one.
+		// Skip hack/, because some of its modules cannot import this module.
 		if path != "." && entry != nil && entry.IsDir() && (path == "hack" || path[0] == '.') {
 			return fs.SkipDir
 		}

@@ -313,7 +313,7 @@ func (h *History) left() (waiting, letters []Stay) {
 	return waiting, letters
 }
 
-// compare checks the observed effects and answers against those that the interpreter predicts.
+// compare checks the observed effects and answers against the interpreter's predictions.
 func (h *History) compare(orders []*order) error {
 	h.busy.Wait()
 	want, answers, mayStay := make(map[effect]int), make(map[*order]result), false

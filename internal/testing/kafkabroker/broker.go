@@ -31,7 +31,7 @@ type Options struct {
 
 // Broker is a Kafka broker that runs in a child process.
 type Broker struct {
-	// Address is the listener without authentication, and SecureAddress the one with TLS and SASL. Both survive a restart.
+	// Address is the listener without authentication. SecureAddress uses TLS and SASL. Both survive a restart.
 	Address, SecureAddress string
 
 	dir        string

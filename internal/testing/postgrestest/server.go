@@ -36,7 +36,7 @@ func New(t testing.TB) *Server {
 	}
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if path, err := exec.LookPath("initdb"); err == nil {
-		found = append([]string{path}, found...) // the last choice: it may be a link without the other programs beside it
+		found = append([]string{path}, found...) // least preferred: it may be a link without the other programs beside it
 	}
 	if len(found) == 0 {
 		t.Skip("needs PostgreSQL's initdb: apt-get install postgresql")

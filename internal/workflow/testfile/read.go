@@ -36,7 +36,7 @@ func Read(document *yaml.Node) (*File, error) {
 	return f, nil
 }
 
-// keepZeros makes a text of each number with a leading zero. Otherwise a case that expects the postal code 01234 would pass for 1234.
+// keepZeros turns numbers with a leading zero into strings. Otherwise a case that expects the postal code 01234 would pass for 1234.
 func keepZeros(n *yaml.Node) {
 	if n.Kind == yaml.ScalarNode && n.Style == 0 && len(n.Value) > 1 && n.Value[0] == '0' && strings.Trim(n.Value, "0123456789") == "" {
 		n.Tag = "!!str"
@@ -84,7 +84,7 @@ func (r *reader) read(at string, data any, into reflect.Value) {
 	}
 }
 
-// fill stores data in the given Go value, and returns "". If data is invalid, fill returns what was expected, such as "a list".
+// fill stores data in the given Go value, and returns "". If data is invalid, fill returns the expected type, such as "a list".
 func (r *reader) fill(at string, data any, into reflect.Value) (want string) {
 	members, isObject := data.(map[string]any)
 	items, isList := data.([]any)

@@ -87,7 +87,7 @@ type coverage struct {
 	name    string
 	outline []workflow.Outlined
 	reached map[string]bool
-	tested  bool // the workflow is tested directly, not just called by another one
+	tested  bool // the workflow is tested directly, not just called by another workflow
 }
 
 func (r *Report) coverageOf(name string, outline []workflow.Outlined) *coverage {

@@ -31,8 +31,8 @@ type run struct {
 	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
 	inFlight map[*workflow.Effect]bool
-	// What the run is waiting for, and the answers and events that have arrived. As in a real dispatcher, both lists are
-	// processed only while the run has no calls in flight.
+	// These are the run's waits, and the answers and events that have arrived. As in a real dispatcher, both lists are processed
+	// only while the run has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail
 }

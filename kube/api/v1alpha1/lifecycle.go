@@ -39,7 +39,7 @@ const (
 	ConditionEventsKept apis.ConditionType = "EventsKept"
 	// ConditionKafkaSettingsUsed is False while spec.kafka is ignored because the log is not on Kafka. It is not part of Ready.
 	ConditionKafkaSettingsUsed apis.ConditionType = "KafkaSettingsUsed"
-	// ConditionJoinFollowed is False while spec.join is ignored or differs from what the Parallel wants. It is not part of Ready.
+	// ConditionJoinFollowed is False while spec.join is ignored or differs from the Parallel's setting. It is not part of Ready.
 	ConditionJoinFollowed apis.ConditionType = "JoinFollowed"
 	// ConditionBranchSubscribed is False on a branch's channel if Knative reports the Parallel as ready but has not created the
 	// branch's Subscriptions. The Parallel then accepts events without that branch. This condition is not part of Ready.
@@ -55,7 +55,7 @@ const (
 	// ConditionWithinQuota is False while the channel refuses new events, or only large ones, because its namespace has used up a
 	// quota. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"
-	// ConditionLimitsKept is False while a step's limit for each pod has no effect. It is not part of Ready.
+	// ConditionLimitsKept is False while a step's per-pod limit has no effect. It is not part of Ready.
 	ConditionLimitsKept apis.ConditionType = "LimitsKept"
 	// ConditionCircleFree is False on a Broker and its channel while the Broker's Triggers form a reply loop. It is not part of Ready.
 	ConditionCircleFree apis.ConditionType = "CircleFree"

@@ -57,7 +57,7 @@ type Answer struct {
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
 	// Circles lists the Triggers whose replies currently form a cycle, keyed by their Broker's channel.
 	Circles map[string][]string `json:"circles,omitempty"`
-	// LimitsNotKept has a warning for each step whose limit for each pod has no effect, keyed by channel.
+	// LimitsNotKept has a warning for each step whose per-pod limit has no effect, keyed by channel.
 	LimitsNotKept map[string][]string `json:"limitsNotKept,omitempty"`
 	// Secrets maps each requested Secret to instructions for granting it, or to "" if it is granted. Unknown ones are omitted.
 	Secrets map[string]string `json:"secrets,omitempty"`

@@ -38,7 +38,7 @@ type Entry struct {
 	Removed bool `json:"removed,omitempty"`
 	// Paused is the value of the channel's annotation that pauses subscriptions.
 	Paused string `json:"paused,omitempty"`
-	// Listens holds the workflow's listen filters, including those of earlier definitions that waiting runs may still use.
+	// Listens holds the workflow's listen filters, including the filters of earlier definitions that waiting runs may still use.
 	Listens []v1alpha1.Listen `json:"listens,omitempty"`
 }
 

@@ -15,7 +15,7 @@ const Annotation = "sidestep.dev/stands-in-for"
 // MaxSteps is how many steps a sidecar can call.
 const MaxSteps = 64
 
-// Step is a Knative Service in the stand-in's namespace, whose revision the stand-in runs at a port.
+// Step is a Knative Service in the stand-in's namespace. The stand-in runs a copy of its Revision on Port.
 type Step struct {
 	Service, Revision string
 	// Route is the UID of the Service's Route. A Service that is deleted and made again reuses the names of its revisions.
@@ -40,8 +40,8 @@ func Parse(text string) (all []Step, _ error) {
 	return all, nil
 }
 
-// PodUID returns the name under which a stand-in's sidecar takes chains. A new annotation reaches dispatchers before the new pods
-// run, so the name depends on it, and pods with older code refuse the chains.
+// PodUID returns the name under which a stand-in's sidecar accepts chains. A new annotation reaches dispatchers before the new
+// pods run. The name therefore includes a hash of the annotation, so that pods with older code refuse the chains.
 func PodUID(namespace, name, annotation string) string {
 	return fmt.Sprintf("%s/%s/%.8x", namespace, name, sha256.Sum256([]byte(annotation)))
 }

@@ -153,7 +153,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	}
 }
 
-// fetch reads the entry for links[0], and those for the following links if they are nearby in the log.
+// fetch reads the entry for links[0], and the entries for the following links if they are nearby in the log.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
 	const maxSkipped = 8 // stop after this many records without a match
 	skipped, bytes := 0, 0

@@ -88,7 +88,7 @@ func (x *index) isDone(s Activation) bool {
 	return has && m.number >= s.Number
 }
 
-// after returns the entry that follows the one with the given ID in an activation's chain.
+// after returns the successor of the entry with the given ID in an activation's chain.
 func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	if r := x.runs[s.Run]; r != nil {
 		l, has = r.next[slot{s.Number, id}]

@@ -19,7 +19,7 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// maxIdleMarks limits the markers of a log that counts as idle, because the first run after a pause has to read them all again.
+	// maxIdleMarks is the most markers that a log may hold and still count as idle. The first run after a pause must reread them all.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.

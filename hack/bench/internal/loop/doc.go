@@ -5,7 +5,6 @@
 //
 // NetHTTP uses net/http, and FastHTTP uses fasthttp. Accept only answers 202, to show the cost of HTTP itself at the ingress.
 //
-// Goroutines: those of the servers, and one per event while it runs through
-// its steps; they are not awaited, since the process is killed when its
-// measurement ends.
+// Besides the servers' goroutines, each event has a goroutine while it runs through its steps. They are not awaited, since the
+// process is killed when its measurement ends.
 package loop

@@ -16,5 +16,5 @@
 // time to write the response and read the request header, which is the same for all contenders. Event IDs are decimal numbers,
 // and timestamps are recorded for IDs below Recorded.
 //
-// Besides those of net/http, Serve runs one goroutine that writes arrivals to stdout in batches. Serve waits for all of them.
+// Besides net/http's goroutines, Serve runs one goroutine that writes arrivals to stdout in batches. Serve waits for all of them.
 package steps

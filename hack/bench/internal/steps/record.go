@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// Recorded is the number of events whose timestamps are kept: those with the IDs 0 to Recorded-1.
+// Recorded is the number of events whose timestamps are kept. Their IDs are 0 to Recorded-1.
 const Recorded = 8192
 
 // MaxEvents is the limit on event IDs. It sizes the tables that detect duplicate arrivals.

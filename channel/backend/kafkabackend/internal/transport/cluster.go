@@ -30,7 +30,7 @@ const (
 	TopicsPerRequest = 500
 )
 
-// usedRequests lists the request types that kafka-go encodes for us. Those that this package encodes itself are in rawRequests.
+// usedRequests lists the request types that kafka-go encodes for us. Types that this package encodes itself are in rawRequests.
 var usedRequests = map[protocol.ApiKey]bool{
 	protocol.Produce: true, protocol.Fetch: true, protocol.ListOffsets: true, protocol.Metadata: true,
 	protocol.OffsetCommit: true, protocol.OffsetFetch: true, protocol.FindCoordinator: true,

@@ -47,7 +47,7 @@ func ContextError(ctx context.Context) error {
 	if errors.Is(cause, backend.ErrClosed) {
 		return cause
 	}
-	if cause != err { // add a custom cause; errors.Is would miss one that wraps err
+	if cause != err { // add a custom cause; errors.Is would miss a cause that wraps err
 		err = errors.Join(err, cause)
 	}
 	return errors.Join(err, backend.ErrUnavailable)

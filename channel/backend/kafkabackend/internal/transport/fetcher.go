@@ -21,7 +21,7 @@ import (
 //	                    lane 5: long poll 10 ms      v begins its next poll
 //
 // A partition cannot join a long poll that is already in flight, so it takes the next free lane. Higher lanes have shorter poll
-// timeouts, so the last one is always free again soon. Lower lanes take over idle partitions from higher ones, until all are in
+// timeouts, so the last lane is always free again soon. Lower lanes take over idle partitions from higher lanes, until all are in
 // lane 0. An idle process therefore polls once every 5 s, yet no record waits for a long poll to end. Each lane sends only the
 // changes since its last poll (KIP-227).
 type Fetcher struct {
@@ -166,8 +166,8 @@ func (l *lane) work() {
 	}
 }
 
-// nextPoll chooses the partitions of the lane's next fetch. It keeps the lane's own readers, adds those queued in f.ready, and
-// takes over idle readers from higher lanes. If there is nothing to fetch, it marks the lane as free and returns nil.
+// nextPoll chooses the partitions of the lane's next fetch. It keeps the lane's own readers, adds the readers queued in f.ready,
+// and takes over idle readers from higher lanes. If there is nothing to fetch, it marks the lane as free and returns nil.
 func (l *lane) nextPoll() []fetchTarget {
 	f := l.f
 	f.mu.Lock()

@@ -14,8 +14,11 @@ import (
 func TestEverySettingOfAReplicaComesFromTheFile(t *testing.T) {
 	t.Parallel()
 	got := settings.Of(&manifest.Config{
-		ClaimCheck:  manifest.ClaimCheck{Threshold: 1, MaxEventBytes: 2, LinkTTL: time.Second, MaxStructuredBytes: 3},
-		Dispatch:    manifest.Dispatch{MaxInFlight: 4, ByteBudget: 5, DiskBudget: 11, CheckpointAfter: time.Minute, Routing: balance.Maglev, AnswerURL: "https://flows.example"},
+		ClaimCheck: manifest.ClaimCheck{Threshold: 1, MaxEventBytes: 2, LinkTTL: time.Second, MaxStructuredBytes: 3},
+		Dispatch: manifest.Dispatch{
+			MaxInFlight: 4, ByteBudget: 5, DiskBudget: 11, CheckpointAfter: time.Minute, Routing: balance.Maglev, AnswerURL: "https://flows.example",
+			ByURL: true, NoWake: true,
+		},
 		DeadLetters: channel.DeadLetterLimits{Keep: time.Hour, Bytes: 6},
 		RetainBytes: 10,
 		Quotas:      manifest.Quotas{Log: 7, Payloads: 8},
@@ -33,10 +36,14 @@ func TestEverySettingOfAReplicaComesFromTheFile(t *testing.T) {
 		if v.IsZero() {
 			t.Errorf("%s is not set", name)
 		}
-		if other := seen[v.Interface()]; other != "" {
+		if other := seen[v.Interface()]; other != "" && v.Kind() != reflect.Bool {
 			t.Errorf("%s has what %s has: %v", name, other, v)
 		}
 		seen[v.Interface()] = name
 	}
 	visit("Settings", reflect.ValueOf(got))
+	// The booleans all have the same value above, so tell them apart here.
+	if got := settings.Of(&manifest.Config{Dispatch: manifest.Dispatch{ByURL: true}}); !got.ByURL || got.Tuning.NoWake {
+		t.Errorf("ByURL alone gives %+v", got)
+	}
 }

@@ -122,7 +122,7 @@ func TestNoStepOfTheManualActsOnHalfABodyOrDiesOfIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range example.FindAllStringSubmatch(string(text), -1) {
-			if m[1] == "go" && !strings.Contains(m[2], "ListenAndServe") {
+			if m[1] == "go" && !strings.Contains(m[2], "ListenAndServe") || m[1] == "python" && strings.HasPrefix(m[2], "def ") {
 				continue // this code block is not a step
 			}
 			found++

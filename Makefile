@@ -190,7 +190,7 @@ bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 
 	$(GO) -C hack/bench run ./capacity -write $(CURDIR)/hack/bench/RESULTS.md
 	$(GO) generate ./internal/admin/capacity
 
-bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving (about 15 minutes); writes hack/bench/RESULTS.md
+bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving, warm and from zero (about 40 minutes); writes hack/bench/RESULTS.md
 	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
 
 bench-replicas: ## measure whether events wait while a pod is free, on hack/cluster with Sidestep (about 15 minutes)

@@ -180,7 +180,9 @@ func shares(ctx context.Context, t *trial, all []call) (string, error) {
 				}
 			}
 		}
-		least, err = min(least, own/total*float64(len(pods))), cmp.Or(err, bad)
+		if err = cmp.Or(err, bad); total > 0 { // one of the first two pods may have been ready long before the load began
+			least = min(least, own/total*float64(len(pods)))
+		}
 	}
 	return fmt.Sprintf("5 s after it is ready, each pod has %.2f of its share or more", least), err
 }

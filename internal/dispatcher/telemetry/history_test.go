@@ -288,7 +288,7 @@ func TestActivityIsOfTheLastMinute(t *testing.T) {
 		h.Subscription = old.Subscription
 		h.Start, h.Took, h.Pod = time.Now().Add(-time.Second), time.Second, "pod-1"
 		if i == 2 {
-			h.Result, h.Pod = &egress.Result{Err: errors.New("refused")}, ""
+			h.Result, h.Pod = &egress.Result{Err: errors.New("refused"), Waited: time.Second}, ""
 		}
 		m.Hop(h)
 	}
@@ -298,7 +298,7 @@ func TestActivityIsOfTheLastMinute(t *testing.T) {
 	}
 	want := adminapi.Activity{
 		Channel: "ns/ch", Subscription: got[0].Subscription, Seconds: got[0].Seconds, Calls: 3, Failed: 1, InPod: 2,
-		Took: 3 * time.Second, Pod: "pod-1", Problem: "refused",
+		Took: 2 * time.Second, Pod: "pod-1", Problem: "refused",
 		Recent: got[0].Recent, // not checked here, but in TestRecentCallsAreInParts
 	}
 	if got[0] != want {

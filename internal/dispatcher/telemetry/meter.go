@@ -212,7 +212,7 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 		*p = part{at: at}
 	}
 	p.calls++
-	p.took += h.Took
+	p.took += max(0, h.Took-h.Result.Waited)
 	if m.hour != nil {
 		m.hour.add(m.last, h.Result.Err != nil)
 	}

@@ -100,7 +100,7 @@ func (s *taskMeters) hop(h *channel.Hop) {
 	}
 	m.calls[status].Observe((h.Took - h.Result.Waited).Seconds())
 	p.Calls++
-	if p.Took += h.Took; h.Result.Err != nil && !errors.Is(h.Result.Err, flow.ErrAbandoned) {
+	if p.Took += max(0, h.Took-h.Result.Waited); h.Result.Err != nil && !errors.Is(h.Result.Err, flow.ErrAbandoned) {
 		p.Failed++
 	}
 }

@@ -88,15 +88,17 @@ func (s *sleeper) isStarting(now time.Time) bool {
 	return s.waking || now.Sub(s.asked) < max(idleAfter, s.lead())
 }
 
-// readyIn returns the least time until the sleeper can take a call.
+// readyIn returns the least time until the sleeper can take a call. The result may be negative.
 func (s *sleeper) readyIn(now time.Time) time.Duration {
+	// A start is measured until the pod is listed as ready. Counting all of that time would wake the later steps too late.
+	start := s.starts.least() - readinessLag
 	switch {
 	case !s.atZero():
 		return 0
 	case s.isStarting(now):
-		return s.starts.least() - now.Sub(s.asked)
+		return start - now.Sub(s.asked)
 	}
-	return s.starts.least()
+	return start
 }
 
 func (s *sleeper) needsWaking(now time.Time) bool {

@@ -20,7 +20,8 @@ import (
 )
 
 // serving runs each step at http://NAME as a Knative Service that needs 4 s to start. The step "slow" works for ten minutes,
-// "drop" gives no answer, "fail" fails, "warm" needs no start, and "deaf" cannot be woken.
+// "drop" gives no answer, "fail" fails, "warm" needs no start, "deaf" cannot be woken, and
+// Kubernetes lists the pod of "unlisted" as ready 8 s after it has begun to take calls.
 type serving struct {
 	*ct.World
 	mu     sync.Mutex
@@ -68,7 +69,11 @@ func (s *serving) start(t *egress.Target) time.Duration {
 	host := t.URL[len("http://"):]
 	if s.ready[host].IsZero() && host != "warm.ns" {
 		s.ready[host] = time.Now().Add(4 * time.Second)
-		time.AfterFunc(4*time.Second, func() {
+		listed := 4 * time.Second
+		if host == "unlisted.ns" {
+			listed += 8 * time.Second
+		}
+		time.AfterFunc(listed, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			if _, knative := s.scales[host]; knative {
@@ -196,6 +201,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 	}{
 		"a Sequence":        {sleepingSteps("a b c"), 0, 0, "b@0s c@0s a=4s"},
 		"a quick step":      {sleepingSteps("warm b c"), 0, 0, "c@0s b=4s"},
+		"late readiness":    {sleepingSteps("unlisted b c"), 1, 0, "b@0s c@0s unlisted=4s"},
 		"a slow step":       {sleepingSteps("a slow c"), 1, 0, "c@9m58s slow@0s a=4s"},
 		"a delay":           {sleepingSteps("a b"), 1, 10 * time.Minute, "a@9m54s b@9m54s"},
 		"a paused step":     {sleepingSteps("a b paused c"), 0, 0, "b@0s a=4s"},
@@ -205,7 +211,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 		"retries":           {sleepingSteps("fail lambda"), 0, 0, "lambda@0s fail=4s"},
 		"opted out":         {sleepingSteps("a never c"), 0, 0, "c@0s a=4s never=4s"},
 		"another namespace": {sleepingSteps("a b.other c"), 0, 0, "c@0s a=4s"},
-		"a path":            {sleepingSteps("slow lambda"), 1, 0, "lambda@9m58s slow=4s"},
+		"a path":            {sleepingSteps("slow lambda"), 1, 0, "lambda@9m54s slow=4s"},
 		"a nested Parallel": {append(sleepingSteps("a p c"), parallel("f", "b1")...), 0, 0, "b0@0s b1@0s c@0s f@0s reply@0s a=4s"},
 		"a slow branch":     {parallel("f", "slow"), 1, 0, "reply@9m58s slow@0s b0=4s f=4s"},
 		"a rare branch":     {parallel("drop", "b1"), 20, 0, "reply@0s b0=4s drop=4s"},
@@ -213,7 +219,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 		"an inner flow":     {append(tasks("A, "+ct.CallsInner+", B"), sleepingSteps("c")...), 0, 0, "b@0s c@0s a=4s"},
 		"a wait":            {tasks("A, w: {wait: PT10M}, B, C"), 1, 0, "b@9m58s c@9m58s a=4s"},
 		"listen":            {tasks("A, f: {fork: {branches: [B, " + ct.ListensVain + "]}}, C"), 0, 0, "b@0s a=4s"},
-		"a fork":            {tasks("f: {fork: {branches: [A, SLOW]}}, C"), 1, 0, "c@9m58s a=4s slow=4s"},
+		"a fork":            {tasks("f: {fork: {branches: [A, SLOW]}}, C"), 1, 0, "c@9m54s a=4s slow=4s"},
 		"a new switch":      {tasks(choice), 0, 0, "b@0s c@0s a=4s"},
 		"a known switch":    {tasks(choice), 20, 0, "c@0s a=4s"},
 		"if":                {tasks("A, d: {if: .rare, do: [B]}, C"), 20, 0, "c@0s a=4s"},

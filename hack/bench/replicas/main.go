@@ -71,7 +71,7 @@ func trials() (all []trial) {
 			trial{rolling, objects, load{Rate: 50, Work: 20 * time.Millisecond}, "rollout restart deploy/" + rolling, failures})
 	}
 	// A sidecar hands an event over when the next step is at its limit. With a limit of 64, calls queue inside the step instead.
-	for size, l := range map[string]load{"1k": {Rate: 20, Work: 100 * time.Millisecond}, "16m": {Rate: 4, Work: 500 * time.Millisecond, Bytes: 16 << 20}} {
+	for size, l := range map[string]load{"1k": {Rate: 20, Work: 100 * time.Millisecond}, "16m": {Rate: 1, Work: 2 * time.Second, Bytes: 16 << 20}} {
 		for way, calls := range map[string]int{"handing-over": 1, "staying": 64} {
 			name, first := "chains-"+size+"-"+way, container("first", 8081, 1)
 			all = append(all, trial{name, deployment(name, name, 3, first+container("single", 8080, 1), sidecar(calls)) +

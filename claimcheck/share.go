@@ -57,7 +57,7 @@ func (c *charge) add(n, following int64) error {
 	if alone == nil || following <= left || alone() {
 		return nil
 	}
-	c.end() // release the bytes now, so that a concurrent payload can still fit
+	c.end() // give this payload's quota back now, so that a concurrent payload can still fit
 	return &QuotaError{Namespace: c.namespace, Used: held + following, Quota: max(0, held+left)}
 }
 

@@ -47,7 +47,7 @@ type run struct {
 	set   *set
 	// holders[i] is the set of pods that can take over if a sidecar stops the chain before calls[i].
 	holders   []*set
-	keys      []string // keys[n-1] is the signer's cache key for a slip of n steps
+	keys      []string // keys[n-1] finds the cached, signed routing slip of the first n calls
 	httpLinks bool     // whether a step needs wire.Handshake.HTTPLinks
 	keySteps  string   // the calls, encoded for wire.KeysHeader
 }

@@ -92,7 +92,7 @@ func (r Run) AfterWait(key join.Key) Run {
 	return r
 }
 
-// Key returns the Idempotency-Key for the call identified by texts, such as a Step.Identity.
+// Key returns the Idempotency-Key of a call. The arguments identify the call; for a step, pass its Step.Identity.
 func (r Run) Key(texts ...string) string {
 	if r.Round > 0 {
 		r = r.Within("round", strconv.Itoa(r.Round))

@@ -223,8 +223,8 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 			t.Parallel()
 			r := startWorkflowTrial(t, start(t))
 			want := r.outputs("calm", (*workflowTrial).begin)
-			// Restarts take seconds on an external broker. A short test there runs just one of the disturbances not marked
-			// external, picked at random.
+			// Restarts take seconds on an external broker. So a short test runs only the disturbances that need such a broker,
+			// and one random other.
 			chosen := r.random.IntN(slices.IndexFunc(workflowDisturbances, func(d workflowDisturbance) bool { return d.external }))
 			for n, d := range workflowDisturbances {
 				if external := r.broker.kill != nil; d.external && !external || external && !d.external && n != chosen && !long() {

@@ -239,7 +239,7 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 // send calls the step with the current event. It only waits for the result if the call has already begun, as happens when the
 // previous step's answer is streamed. If the step gets the data by reference, the returned link is the URL of the payload file.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// Advance the trace context even if the call has already begun, because relay.Offer advanced only a copy of it.
+	// c.traced advances the trace context. That is needed even if relay.Offer has begun the call, as it used a copy of the context.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""

@@ -92,7 +92,7 @@ func (r *resolution) resolveURL(uri *expression) error {
 			}
 		}
 	}
-	if r.Mask.add(text); !found { // no secret appears verbatim, so it was encoded or truncated: mask all parts of the URL
+	if r.Mask.add(text); !found { // the URL has its secret only in encoded or truncated form, so mask all its parts
 		r.Mask.addPartOfURL(text)
 	}
 	return nil

@@ -80,7 +80,7 @@ func TestTable_AChainHoldsTheTableForTheChannelsThatItMayReach(t *testing.T) {
 	}
 }
 
-// A new Trigger becomes ready while another Trigger's call is in flight, and receives that call's answer.
+// A new Trigger becomes ready while another Trigger's call is in flight. That call's reply enters the Broker, and reaches the new Trigger.
 func TestTable_ACallBlocksNoNewTrigger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

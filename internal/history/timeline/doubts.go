@@ -131,8 +131,8 @@ func (w *whereabouts) first() *adminapi.Hop {
 	return &w.event.Hops[0]
 }
 
-// doubtEdits discards the positions where the event was waiting while its Parallel or channel was changed. The change may have
-// moved each branch's copy of the event, and nothing records where to.
+// doubtEdits forgets where the event waits, if its Parallel or channel was edited during the wait. The edit may have moved the
+// event to another branch, and such a move is not recorded.
 func (w *whereabouts) doubtEdits() {
 	for _, at := range slices.Sorted(maps.Keys(w.at)) {
 		s := w.at[at]

@@ -12,7 +12,7 @@ const maxQueries = 16
 // longestQuery is the maximum total size, in bytes, of the event names in one query for dead letters.
 const longestQuery = 32 << 10
 
-// Locate sets Event.Now for every event in the result of query c. If an event's hops do not show where it is, Locate calls
+// Locate finds out where each event in seen is, and stores that in Event.Now. If the event's hops do not show it, Locate calls
 // letters() to find stored dead letters, and flows() to get a step's backlog.
 func Locate(
 	seen *adminapi.Seen, k *Known, c adminapi.Choice,

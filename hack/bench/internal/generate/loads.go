@@ -44,8 +44,8 @@ func (r *Result) Add(more Result) {
 // PerSecond is the rate of events.
 func (r Result) PerSecond() float64 { return float64(r.Events) / r.Elapsed.Seconds() }
 
-// Sequential posts one event at a time. It uses the IDs 0, 1, …, for which the steps record timestamps, so all calls together may
-// post at most steps.Recorded events.
+// Sequential posts one event at a time. The steps keep timestamps for only steps.Recorded events, so one Generator must not post
+// more than that through this method.
 func (g *Generator) Sequential(ctx context.Context, l Load) (Result, error) {
 	p := g.poster()
 	defer p.close()

@@ -28,6 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/yaml"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
@@ -223,7 +224,7 @@ func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = c.Delete(context.Background(), namespaceOf(w.namespace))
+		w.deleteNamespace(context.Background())
 		_ = w.backend.Close(context.Background())
 	})
 	var err error
@@ -243,6 +244,17 @@ func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	w.admin = freePort(t)
 	w.controller()
 	return w
+}
+
+// deleteNamespace also removes the channels' finalizers, as the test's controller has stopped. Otherwise Kubernetes would keep
+// trying to empty the namespace, and slow down all later tests. Errors are ignored, as a test may have deleted it already.
+func (w *world) deleteNamespace(ctx context.Context) {
+	var all v1alpha1.SidestepChannelList
+	_ = w.client.Delete(ctx, namespaceOf(w.namespace))
+	_ = w.client.List(ctx, &all, client.InNamespace(w.namespace))
+	for i := range all.Items {
+		_ = w.client.Patch(ctx, &all.Items[i], client.RawPatch(types.MergePatchType, []byte(`{"metadata": {"finalizers": null}}`)))
+	}
 }
 
 // encodedKey returns the signing key in the encoding used in files and Secrets.

@@ -104,6 +104,9 @@ func (w *work) circle() {
 
 // limitsKept sets a warning condition on a channel if a step's per-pod limit has no effect.
 func (w *work) limitsKept() {
+	if w.Dispatchers == nil {
+		return
+	}
 	w.Dispatchers.mu.Lock()
 	warnings := w.Dispatchers.notKept[w.log()]
 	w.Dispatchers.mu.Unlock()

@@ -54,6 +54,7 @@ func (w *session) prints(line, want string) {
 }
 
 func withoutNumbers(text string) string {
+	text = regexp.MustCompile(`(\d) (Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)\b`).ReplaceAllString(text, "$1 Mon")
 	for _, r := range [][2]string{
 		{` --address \S+`, ""}, // the docs omit this flag
 		{`\d+(:\d+)*(\.\d+)?`, "N"},

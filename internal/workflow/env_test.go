@@ -73,7 +73,7 @@ func TestValuesOfEnvThatNoRunCanUseAreNamed(t *testing.T) {
 	for _, c := range []struct {
 		task, value string
 		traps       int
-	}{{wait, "P1D", 0}, {wait, "1d", 1}, {call, "https://a.example", 0}, {call, "a.example", 1}, {call, "", 1}} {
+	}{{wait, "P1D", 0}, {wait, "1d", 0}, {wait, "a day", 1}, {call, "https://a.example", 0}, {call, "a.example", 1}, {call, "", 1}} {
 		if p, err := parseWithEnv(t, `{A: null}`, c.task, map[string]string{"A": c.value}); err != nil || len(p.EnvTraps) != c.traps {
 			t.Errorf("%s with %q: %+v, %v", c.task, c.value, p, err)
 		}

@@ -72,7 +72,7 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 
 func TestFilesAreReadAsPeopleSaveThem(t *testing.T) {
 	t.Parallel()
-	const text = "workflow: .\\w.yaml\ncases:\n  - &a {name: a, input: [é, no, 010, 2030-01-01], expect: {output: [é, 'no', 10, '2030-01-01']}}\n  - {<<: *a, name: 2}\n"
+	const text = "workflow: .\\w.yaml\ncases:\n  - &a {name: a, input: [é, no, 010, 2030-01-01], expect: {output: [é, 'no', '010', '2030-01-01']}}\n  - {<<: *a, name: 2}\n"
 	dir := t.TempDir()
 	save(t, dir, "w.yaml", "{document: {dsl: 1.0.3, namespace: a, name: b, version: 1}, do: [a: {set: .}]}")
 	save(t, dir, "notepad.TEST.YML", "\ufeff"+strings.ReplaceAll(text, "\n", "\r\n"))

@@ -62,6 +62,7 @@ do:
         sidestep.dev/retry: {retry: '3'}
         sidestep.dev/answers-within: 3d
         sidestep.dev/repeatable: 'false'
+        sidestep.dev/labels: {outcome: '${ .outcome }'}
         sidestep.dev/limit: {name: a, by: '${ .customer }', rate: 20/s, max-in-flight: 5}
       call: http
       with: {method: post, endpoint: {uri: 'https://a.example', authentication: {use: a}}, headers: {a: b}, query: '${ . }', body: 1, output: raw, redirect: true}

@@ -33,8 +33,8 @@ type Spec struct {
 // maxDepth limits the nesting depth of filters.
 const maxDepth = 64
 
-// maxExpression bounds an expression, in bytes. Compiling a longer expression takes hundreds of
-// megabytes, at the expense of all other events.
+// maxExpression limits the length of a CESQL expression, in bytes. Compiling a longer one takes hundreds of megabytes, which the process
+// needs for delivering events.
 const maxExpression = 128 << 10
 
 // compile returns the condition for s, or nil if s matches every event.

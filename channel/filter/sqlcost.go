@@ -113,7 +113,7 @@ func nesting(tokens []antlr.Token) (deepest int) {
 	return deepest
 }
 
-// amount is a number of bytes that grows with the length of an event's longest attribute.
+// amount estimates a number of bytes as fixed + perByte*n, where n is the length of an event's longest attribute.
 type amount struct{ fixed, perByte float64 }
 
 func (a amount) plus(b amount) amount { return amount{a.fixed + b.fixed, a.perByte + b.perByte} }

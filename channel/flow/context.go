@@ -22,9 +22,10 @@ type Context struct {
 	Origin Origin
 	// Joins has one ticket for each Parallel that the event is in. A ticket says which branch's result the event supplies.
 	Joins join.Tickets
-	// Takers records which branch received each ticket in Joins, for branches whose answer arrives later.
+	// Takers names the branch that the event entered in each Parallel in Joins. It is set only for branches that answer later.
 	Takers join.Takers
-	// Joined is the id of a join's output event. It is set if that event may return to the join and be mistaken for an input.
+	// Joined is the id of the event that a join produced. It is set if that event may reach the join again, so that it is not joined a
+	// second time.
 	Joined string
 	// Late is set while the event is at a step that answers by callback.
 	Late LateAnswer
@@ -119,7 +120,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	c.Joined = ""
 	switch c.Run.Round = 0; {
 	case s.exit == "", s.takesPart(c.Joins):
-	// The event entered before the Parallel had a join. Each branch's answer continues separately, so give each its own scope.
+	// The event entered the Parallel before a join was configured, so the branches' answers are not merged. Give each answer its own
+	// scope, so that their idempotency keys differ.
 	case s.JoinsAnswer() && !s.IsJoined(got):
 		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
 	default:
@@ -194,7 +196,7 @@ func (c *Context) encode(scope string) string {
 	return values.Encode()
 }
 
-// InRecord is the scope of a ContextHeader in a record. In a request the scope is a namespace.
+// InRecord is the scope argument for signing a ContextHeader that is stored in a record. For an HTTP request, pass the namespace.
 const InRecord = ""
 
 // signedText returns the text that the signature of a ContextHeader covers.

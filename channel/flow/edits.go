@@ -82,13 +82,13 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from returns s without its first i steps. A record stored at position 0 with this shortened list is meant for step i.
+// from returns s without its first i steps. Storing this shortened list lets a record for step i wait in the log of step 0.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For calls StepFor with a zero Way, for an event whose run records no flow version.
+// For is like StepFor, for an event whose Run does not say which flow version it follows.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
 // StepFor returns the step that should receive an event stored for s, as the flow may have changed in the meantime. The given
@@ -114,9 +114,9 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home returns the step at which to keep an event stored for s after the flow has changed, and the Steps and Way to record.
-// Normally this is the event's intended step. If the intended step was removed from a Sequence, and s's step number no longer
-// exists either, Home falls back to the first step, which always exists.
+// Home chooses the step under which to store an event of s after a flow edit, and returns the flow versions to store with the event. It
+// normally chooses the step that the event is meant for. If that step was removed from a Sequence, and the Sequence is now too short to
+// include s, Home chooses the first step, which always exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -191,8 +191,8 @@ func (t *Tables) Edits(uid string) Edits {
 	return Edits{}
 }
 
-// editsAfter returns when each flow in v was changed. Flows that differ from the former View get the given time; the others keep
-// their earlier Edits.
+// editsAfter returns the edit times of each flow in v. A flow that differs from the previous View counts as edited now. All other flows
+// keep their times from the given map.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
 	held := make(map[string]bool) // steps of deleted flows that still have events; recreating one counts as a change

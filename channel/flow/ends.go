@@ -14,13 +14,14 @@ func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. That is the case if s ends
-// its Sequence, or if the event cannot be tracked past s's reply address. If the last step is itself a Sequence, that inner
-// Sequence gives the final answer.
+// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. That is the case if s ends its
+// Sequence, or if no single answer can come back from s's reply address, as with a URL or a Broker. If the last step is itself a Sequence,
+// that inner Sequence gives the final answer.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// A branch is last, because only the joined event continues. A filter is last if it replies to a Broker or another namespace.
+		// In a Parallel with a join, each branch counts as last, because only the merged event continues. A branch's filter counts as last
+		// only if it replies to a Broker or to another namespace.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false

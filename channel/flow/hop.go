@@ -81,7 +81,7 @@ const (
 	ToReply
 	ToDeadLetter
 	ToSpill
-	// FromOutside is a publish from ingress. It is reported only to a Span, in a Hop without a Subscription.
+	// FromOutside means that ingress stores an incoming event. Such a Hop has no Subscription, and is reported only for tracing.
 	FromOutside
 )
 
@@ -246,8 +246,8 @@ type End struct {
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
-	// For is the step that a Redriven or Discarded dead letter was meant for. After an edit of the flow it may differ from
-	// Subscription, or be nil if the step was removed.
+	// For is the step that a dead letter was meant for, if the letter was redriven or discarded. After a flow edit, For may differ from
+	// the Subscription field. It is nil if the step was removed.
 	For *Subscription
 	// Event is the input of the failed step. It is nil unless the event failed permanently.
 	Event *event.Event

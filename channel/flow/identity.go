@@ -60,8 +60,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns a step's oldest known Identity, or "". The last two arguments are a flow version and the step's index in
-// it. The search goes back through the flow's history as far as the given earlier version.
+// identitySince returns the Identity that a step had in the given earlier flow version or, if the step was added later, its first
+// Identity. It returns "" if that is unknown. The last two arguments identify the step: a flow version and an index in it.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -131,7 +131,7 @@ func (v *View) addIdentities() {
 	}
 }
 
-// answersInsideFlow reports whether the answer of s is for the next step of its Sequence, or for the branch behind its filter.
+// answersInsideFlow reports whether the answer of s goes to the next step of a Sequence, or from a Parallel's filter to its branch.
 func (s *Step) answersInsideFlow() bool {
 	switch next := s.ReplyChannel; {
 	case s.Part.Flow == "", s.IsBranch():

@@ -60,7 +60,8 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore reports whether s should be Join.Host when s and the other step are both branch 0. A live branch beats a removed one.
+// hostsBefore breaks the tie for Join.Host when two steps are both branch 0, and reports whether s wins. A step that is still in the flow
+// wins over a removed step.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -124,8 +125,8 @@ func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether s, a filter in a Parallel with a join, reaches its branch by an HTTP request of the given
-// kind (leg). HTTP is used when an EventPolicy must be checked.
+// EntersBranchOverHTTP reports whether the given HTTP request of s (the step call or the reply) takes the event from a Parallel's filter
+// to its branch. HTTP is used there to check an EventPolicy. The result is false if the Parallel has no join.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

@@ -80,9 +80,9 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether an event may be handed to s without being stored in s's log. A shared or ordered log rules that out.
-// So does an unrepeatable step, which would run again if an earlier step's record were redelivered. Steps that start a join or
-// answer by callback also need a stored record, from which they derive their keys.
+// aloneOnLog reports whether an event may be handed to s without being stored in s's log. It may not if the log is ordered or has other
+// subscriptions. It may not if s is unrepeatable, because redelivering an earlier step's record would call s again. Steps that start a
+// join or answer by callback also need a stored record, from which they derive their keys.
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())

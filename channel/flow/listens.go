@@ -25,8 +25,8 @@ const (
 	maxRemovedListens = 64
 )
 
-// KeepListens returns a workflow's currently defined event filters, plus any former filters that unfinished runs may still need.
-// The caller must save the result, and pass it as the argument "former" when the workflow next changes.
+// KeepListens returns a workflow's current event filters, plus the removed filters that unfinished runs may still wait on. Save the
+// result, and pass it as the second argument when the workflow next changes.
 func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	var removed []Listen
 	for _, l := range former {
@@ -40,7 +40,7 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // removed is newest first, so this drops the oldest
 }
 
-// Replacing returns a copy of w that also has the former workflow's Listens, as far as they are still needed; see KeepListens.
+// Replacing returns a copy of w that also has the previous version's event filters, if runs may still need them: see KeepListens.
 func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
 	kept := *w
 	kept.Listens = KeepListens(w.Listens, former.Listens, now)

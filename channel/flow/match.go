@@ -5,7 +5,7 @@ import "slices"
 // This file matches up the steps of two versions of a flow. Steps have no names, so they are matched by address and by their
 // neighbours:
 //
-//	[a, b, c] --> [c, a, b]       the addresses are there: each step has moved
+//	[a, b, c] --> [c, a, b]       same addresses: the steps were reordered
 //	[a, b, c] --> [a, x, c]       a new address between the same neighbours: x is b
 //	[a, b, c] --> [a, c]          b was removed
 //	[a, b, c] --> [a, x, y, c]    unclear: b may be x, or y, or neither

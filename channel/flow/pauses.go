@@ -9,8 +9,8 @@ import "slices"
 //	paused   edit                     paused then
 //	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
 //	b        [a b c] --> [a c]        none
-//	b        [a b c] --> [a x y c]    x y          all that the step could be
-//	a b      [a b]   --> [x a b]      x a b        the flow is paused
+//	b        [a b c] --> [a x y c]    x y          either new step may have replaced b
+//	a b      [a b]   --> [x a b]      x a b        all steps were paused, so new ones are too
 //
 // A subscription that the flow no longer has is never paused, so that its events can move on. A Parallel's filter is paused along
 // with its branch.

@@ -14,7 +14,8 @@ func (s *Step) First() *Step {
 	return s.row.steps[0]
 }
 
-// LostPosition returns a placeholder Step for a step number that s's flow no longer has, so that Replayed can be called on it.
+// LostPosition returns a placeholder for a step number that s's flow no longer has. Call Replayed on the placeholder to route the events
+// that were retained under that number.
 func (s *Step) LostPosition(number int) *Step {
 	part := s.Part
 	part.Number = number
@@ -48,8 +49,9 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that may have no events to replay from the given flow version: they were added later, or
-// their number has since been dropped. They get the first branch's events instead, as all branches receive the same input.
+// withoutRecords returns the branches that may have no retained events from the given flow version. Either the branch was added later, or
+// an edit shortened the Parallel and removed the branch's position. A replay sends these branches the first branch's events, since all
+// branches receive the same input.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

@@ -37,7 +37,7 @@ type members struct {
 	stored    []Version       // see Channel.Versions
 }
 
-// newRows finds the flows in a table. former holds the rows of the previous table.
+// newRows returns the step lists of the flows in t. The second argument, from the previous table, supplies their version histories.
 func newRows(t *Table, former rows) rows {
 	found := make(map[rowKey]*members)
 	for _, c := range t.Channels {
@@ -199,8 +199,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter returns c with c.steps and c.begins set to the flow's current step list. If another View already uses c, enter leaves c
-// unchanged and returns an updated copy.
+// enter returns c with its flow's current step list filled in: c.begins for a Sequence's first channel, and c.steps for other channels. If
+// another View already uses c, enter returns an updated copy instead of modifying c.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

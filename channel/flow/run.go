@@ -26,8 +26,8 @@ type Run struct {
 	Scope string
 	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
-	// LastWait is the key of the last join or callback that the event waited for, if any. It is mixed into the next WaitKey, so
-	// that passing a step twice after a change to the flow does not look like a duplicate. LastWait does not affect Run.Key.
+	// LastWait is the key of the last join or callback that the event waited for, if any. A flow edit can take an event through the same
+	// step twice. WaitKey includes LastWait, so that the second wait does not look like a duplicate. Run.Key ignores it.
 	LastWait string
 	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
@@ -66,7 +66,7 @@ func (r Run) On(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Within returns the run with a nested scope derived from texts. It resets Round and Way.
+// Within returns r with the given texts hashed into its Scope, which changes its idempotency keys. It resets r.Round and r.Way.
 func (r Run) Within(texts ...string) Run {
 	r.Scope, r.Round, r.Way = scope.Within(r.Scope, texts...), 0, Way{}
 	return r

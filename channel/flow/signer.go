@@ -41,7 +41,7 @@ func (s *Signer) SetKeys(keys ...[]byte) error {
 func mac(key []byte, e *event.Event, payload string) []byte {
 	h := hmac.New(sha256.New, key)
 	for _, part := range [...]string{e.ID, e.Source, payload} {
-		// The lengths keep ("a","bc") and ("ab","c") apart.
+		// Prefix each part with its length, so that ("a","bc") and ("ab","c") hash differently.
 		fmt.Fprintf(h, "%d:%s", len(part), part)
 	}
 	return h.Sum(nil)

@@ -63,9 +63,9 @@ func (s *Step) Full() error {
 	return s.full
 }
 
-// MayPassTo returns the given next step if the configuration lets the answer of s reach it without being stored, and nil
-// otherwise. The answer is addressed to the given channel or Broker. The bool is true if the dispatcher may pass the answer on,
-// and false if only a pod that hosts both steps may. channel/internal/engine makes further checks at run time.
+// MayPassTo checks whether the configuration lets the answer of s skip the log of the given channel or Broker, and go straight to the next
+// step. It returns that step if so, and otherwise nil. The bool is true if the dispatcher may take this shortcut, and false if only a pod
+// that hosts both steps may. channel/internal/engine makes further checks at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
 		return nil, false
@@ -131,10 +131,10 @@ func newChain(s *Step) *Chain {
 	return c
 }
 
-// Step returns the step of Steps[i].
+// Step returns the Step for the subscription c.Steps[i].
 func (c *Chain) Step(i int) *Step { return c.steps[i] }
 
-// StepOf returns the step of one of the Steps or Followers.
+// StepOf returns the Step for s, a subscription in c.Steps or c.Followers.
 func (c *Chain) StepOf(s *Subscription) *Step {
 	if i := slices.Index(c.Steps, s); i >= 0 {
 		return c.steps[i]
@@ -145,8 +145,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran returns the Steps of the given subscriptions, which a pod ran: the chain's first step, then some Followers. For a chain
-// without Followers the argument is empty, and Ran returns all steps of the chain.
+// Ran converts the subscriptions that a pod ran, in order, to Steps. Pods report this order only if they chose among Triggers
+// (c.Followers). If the argument is empty, Ran returns all steps of the chain.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

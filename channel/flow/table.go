@@ -146,7 +146,8 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that Step is only a guess, taken from a Service with the same host and port. Step is then not displayed.
+	// SharesHost means that the name in the Step field was guessed from a Service with the same host and port. The subscriber's address is
+	// then displayed instead.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target

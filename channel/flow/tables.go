@@ -26,10 +26,10 @@ type Tables struct {
 // View's count, but never uses that View.
 type Holders struct{ n atomic.Int64 }
 
-// Release ends one hold.
+// Release decrements the reference count.
 func (h *Holders) Release() { h.n.Add(-1) }
 
-// Current returns the View of the current table, without holding it.
+// Current returns the View of the current table, without marking it as in use.
 func (t *Tables) Current() *View { return t.current.Load() }
 
 // Replace makes v the current View.
@@ -89,7 +89,7 @@ func (t *Tables) inUse() []*View {
 	return t.old
 }
 
-// Observed returns the epoch of the oldest table that is still held.
+// Observed returns the epoch of the oldest table that is still in use.
 func (t *Tables) Observed() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +113,7 @@ func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 		}
 		all := v.holders.n.Load() > 0
 		for _, log := range logs {
-			// Count a Trigger's channel as reached if its Broker is. Check the current table too, for Triggers added after v.
+			// Work that can reach a Broker can also reach its Triggers' channels. Check the current table too, for Triggers added after v.
 			reached := all || r.logs[log] || r.logs[v.brokerOf(log)] || r.logs[current.brokerOf(log)]
 			if _, older := epochs[log]; reached && !older {
 				epochs[log] = v.epoch

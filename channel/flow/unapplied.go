@@ -19,8 +19,8 @@ func (u Unapplied) Add(t *Table) {
 	}
 }
 
-// Remember sets Channel.Versions for each changed flow in the next table. It includes the versions in u that were skipped since
-// the former table.
+// Remember sets Channel.Versions for each edited flow in the new table (the second argument). It includes the versions in u that were read
+// between the two tables but never applied.
 func (u Unapplied) Remember(former, next *Table) {
 	past, first := newRows(former, nil), firstChannels(next)
 	for key, versions := range u.upTo(next) {

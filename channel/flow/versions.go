@@ -101,9 +101,9 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir finds a branch with the same reply address as a removed branch, to forward the removed branch's answer. heir is nil if
-// there is none. wanted is false if the removed branch had no reply address. Both arguments come from the event's record, as for
-// StepFor.
+// Heir finds a branch that can forward a removed branch's answer, because both have the same reply address. It returns nil if there is
+// none. The bool is false if the answer can be dropped, because the removed branch had no reply address. Both arguments come from the
+// event's record, as for StepFor.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()

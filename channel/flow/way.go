@@ -17,9 +17,9 @@ import (
 // crash thus happen in the same order, with the same data for each idempotency key.
 //
 //	has passed   edit                     goes on to
-//	a            [a b c] --> [a x b c]    x b c    it takes the new version
+//	a            [a b c] --> [a x b c]    x b c    switches to the new version
 //	a            [a b c] --> [a c]        c        likewise
-//	a b          [a b c] --> [a c b]      c        by its own order, which ends there
+//	a b          [a b c] --> [a c b]      c        keeps the old order, in which c is last
 
 // Way records which version of its current flow an event follows. It is zero if the event is not in a flow, or was stored by an
 // older release.
@@ -32,7 +32,7 @@ type Way struct {
 	Branch string
 }
 
-// Leaving returns w for an event that moves from s to another position. In a Parallel, it records the original branch number.
+// Leaving updates w for an event that a flow edit moves away from s. In a Parallel, it records the original branch number.
 func (w Way) Leaving(s *Step) Way {
 	if s.Part.Parallel && w.Branch == "" {
 		w.Branch = strconv.Itoa(s.Part.Number)
@@ -74,7 +74,7 @@ func parseWay(text string) Way {
 	return w
 }
 
-// WayOf returns the Way of an event.
+// WayOf returns the flow version that e follows.
 func WayOf(e *event.Event) Way { return ContextIn(e).Run.Way }
 
 // On returns e with its Way set to w. e may be nil.
@@ -87,10 +87,10 @@ func (w Way) On(e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// Way returns the Way of an event that enters a Sequence through c. It returns the zero value if c does not begin a Sequence.
+// Way returns the flow version for events that enter a Sequence through c. It is zero unless c is a Sequence's first channel.
 func (c *Channel) Way() Way { return Way{Began: c.begins} }
 
-// Enter returns e with the channel's Way, if the channel begins a Sequence and e has no Way yet.
+// Enter returns e tagged with the Sequence's current version, if c is a Sequence's first channel and e has no version yet.
 func (c *Channel) Enter(e *event.Event) *event.Event {
 	if c.begins == "" || WayOf(e) != (Way{}) {
 		return e
@@ -140,7 +140,7 @@ type Place struct {
 
 // Turn says where an event continues after its flow was edited.
 type Turn struct {
-	// Step is the step that receives the event next, and Way is the event's new Way.
+	// Step receives the event next. The Way field is the flow version that the event follows from now on.
 	Step *Step
 	Way  Way
 	// Same is true if Step is the step that the event was stored for, so that earlier attempts still count.
@@ -176,8 +176,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// The steps were reordered. Leave Same false, so that the event is stored again and its new order survives a crash.
-			// Ordered channels skip this, because storing again would break per-key ordering.
+			// The steps were reordered. Returning Same=false stores the event again, so that it still follows the new step order after a
+			// crash. Ordered channels skip this, because storing again would break per-key ordering.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
@@ -235,8 +235,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved finds the removed steps that an event has passed, and returns the current numbers of their former predecessors.
-// The event counts as having passed these predecessors too.
+// beforeRemoved looks at the steps that an event has passed and that were later removed. It returns the current numbers of the steps that
+// came before them in any version since. The event counts as having passed those steps too.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil

@@ -88,7 +88,7 @@ func (s *Signer) IsStoredRun(c *Channel, e *event.Event) bool {
 	return err == nil && s.signed(seal, e, sealedText(c, e))
 }
 
-// SameState reports whether two events of one run hold the same stored state, or are both not started yet.
+// SameState reports whether two events of one workflow run hold the same saved state. It is also true if neither has any state yet.
 func SameState(a, b *event.Event) bool { return a.Get(sealAttribute) == b.Get(sealAttribute) }
 
 // SealOf returns the signature of a stored run, which differs for each state.
@@ -110,7 +110,7 @@ func (s *Signer) OpenDefinition(of *Step, sealed []byte) string {
 	return definition
 }
 
-// addWorkflow adds the logs in which a run may store events.
+// addWorkflow adds to r the logs that w can publish to: those of its Broker and of its targets.
 func (r *reach) addWorkflow(w *Workflow) {
 	if w.Broker != "" {
 		r.logs[w.Broker] = true

@@ -14,8 +14,8 @@ import (
 // maxBatch limits the events in one request. Handler.MaxBodyBytes limits their bytes.
 const maxBatch = 1000
 
-// acceptBatch checks all events of a body in batched mode, and then stores them one by one, in their order. Each event is decoded
-// twice, so that only one at a time takes memory.
+// acceptBatch handles a CloudEvents batch. It validates all events first, and then stores them in order. Each pass decodes the events
+// anew, so that only one decoded event is in memory at a time.
 func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	if w, _ := wishOf(x.request); w.any() {
 		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
@@ -65,7 +65,7 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	return nil
 }
 
-// checkInBatch makes the checks that depend on the event itself, and stores nothing.
+// checkInBatch validates one event of a batch without storing it.
 func (x *exchange) checkInBatch(e *event.Event, allows func(*event.Event) error) error {
 	if allows != nil {
 		if err := allows(e); err != nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// inflates reports whether ingress must decompress the body. It must for gzipped workflow input, with two exceptions. Events from
-// another dispatcher have to stay as they were signed. And if a workflow has KeepsInput and no webhook, its runs decompress the
-// input themselves.
+// inflates reports whether ingress must decompress the body, which is the case for gzipped workflow input. There are two exceptions.
+// Events from another dispatcher must stay as they were signed. And a workflow that takes raw input (KeepsInput) decompresses the input
+// itself, unless it is a webhook.
 func (x *exchange) inflates() bool {
 	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
 		(!x.channel.KeepsInput || x.channel.Webhook != nil)

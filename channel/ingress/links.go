@@ -56,7 +56,7 @@ func WithLinks(events http.Handler, prefix string, links http.Handler) http.Hand
 	})
 }
 
-// publicPath is an optional prefix of a link's path. It is the only path that dispatch.answerURL routes to the dispatchers.
+// publicPath may precede the path of a payload URL. The public address (dispatch.answerURL) forwards only paths with this prefix.
 var publicPath = strings.TrimSuffix(channel.LateAnswerPath, "/")
 
 func asksForLink(method, path, prefix string) bool {

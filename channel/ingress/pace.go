@@ -31,8 +31,7 @@ type paced struct {
 // one for the data and one for EOF.
 const freeReads = 2
 
-// pace wraps the request's body so that the Handler's limits apply. The server has set the first
-// deadline.
+// pace wraps the request body in a reader that enforces BodyIdle and BodyRate. The server has already set the first read deadline.
 func (b *body) pace() {
 	x, p := b.x, &b.from
 	p.from, p.request, p.upload, p.length = x.request.Body(), x.request, &b.upload, x.request.Length()

@@ -60,7 +60,7 @@ func quotaSpent(whose, but string) refusal {
 // refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
-	// A cancelled context means that the client is gone, unless r.cut is set: then we aborted the read, which also cancels the context.
+	// A cancelled context normally means that the client disconnected. But aborting the read ourselves (r.cut) cancels it too.
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}
@@ -126,8 +126,7 @@ func classify(err error, limit int) refusal {
 			retryAfter: retryAfterFull,
 		}
 	}
-	// ErrUnavailable, ErrSealed (the log is about to move), ErrClosed, and any other error that keeps
-	// an event from being stored.
+	// Ask the client to retry after any other error, such as ErrUnavailable, ErrClosed or ErrSealed (the log is about to move).
 	return refusal{
 		status:     http.StatusServiceUnavailable,
 		text:       "the backend did not confirm the event; send it again",

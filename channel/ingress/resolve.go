@@ -44,9 +44,9 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 	}
 }
 
-// unlessBehindApproval returns c, unless an outside sender would bypass an approval step by posting to c. In that case it returns
-// a 404, as for closed channels, because a dispatcher with a stale table retries a 404. The flow's own requests pass: they carry
-// a context header, whose signature withContext verifies later.
+// unlessBehindApproval returns c, or a 404 if an outside sender would bypass an approval step by posting to c. The status is 404, as for
+// closed channels, so that a sending dispatcher whose table is stale will retry. The flow's own requests are let through: they carry a
+// context header, whose signature withContext verifies later.
 func unlessBehindApproval(v *channel.View, c *channel.Channel, r request) (*channel.Channel, error) {
 	if v.BehindApproval(c) && r.Field(flow.ContextHeader) == "" {
 		return nil, refusal{

@@ -109,8 +109,8 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	if wasStruck && o.Freeze > 0 {
 		o.byWoken[key] = time.Now()
 	}
-	// Tolerate a repeated call if a killed or frozen process made either copy. If both calls happen at the same simulated
-	// instant, the replacement process's call may arrive second.
+	// Tolerate a repeated call from a process that was killed or frozen. Also tolerate one at the same simulated instant as a frozen
+	// process's call, because the calls of that process and its replacement can arrive in either order.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))
@@ -203,7 +203,7 @@ func (o *crashTrial) answerOne() {
 	}
 }
 
-// FirstMoment is the lowest useful key for Strikes. Moments 1 and 2 surround the write that accepts the run.
+// FirstMoment is the first point at which a trial should kill a process. Points 1 and 2 are before and after the run is accepted.
 const FirstMoment = 3
 
 type CutOffStore struct {

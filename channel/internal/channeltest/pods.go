@@ -124,7 +124,7 @@ func (p *Pods) run(ctx context.Context, r *channel.PodRun, pod string, n int) ch
 			return lost
 		case t != NoTrouble && k == 0:
 			return channel.PodResult{}
-		// Treat about half of the PodBusy faults as PodDown, so that simulations, which never inject PodDown, cover this case.
+		// Simulations never inject PodDown. To cover it anyway, treat about half of the PodBusy faults as PodDown.
 		case t == PodDown, t == PodBusy && r.Event.ID[0]%2 == 0:
 			return spill(k, channel.Away)
 		case t == PodBusy:

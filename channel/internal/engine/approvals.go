@@ -10,7 +10,6 @@ import (
 
 // errBehindApproval refuses an event from another namespace that would bypass an approval step. The engine must check this
 // itself, because events sent between flows do not pass through ingress.
-
 var errBehindApproval = fmt.Errorf("%w, which takes no events from other namespaces, as they would skip a step that answers late: "+
 	"send to the flow's own address", errNoCapacity)
 

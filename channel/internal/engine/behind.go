@@ -21,9 +21,8 @@ const (
 	shareTimeout = 3 * time.Second
 	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly is a lower backoff cap for events younger than behindEarly. Each retry is a chance for an up-to-date
-	// process to take the event. Also, longer pauses would move the event to new side logs, which other processes need seconds to
-	// discover.
+	// behindPauseEarly replaces maxBehindPause until the event is as old as behindEarly. Frequent retries give an up-to-date process more
+	// chances to receive the event. Longer pauses would also create new retry side logs, which other processes need seconds to discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
@@ -90,8 +89,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// The record's timestamp helps to decide whether its list of steps is newer than ours. Ignore the timestamp if the list is
-	// only the tail of the event's flow version. Such a list is not a real version: it arises when an edit moves a record to step 0.
+	// IsNewer uses the record's timestamp to date a step list that it does not know. But when an edit moves a record to step 0, the record
+	// lists only its remaining steps. Omit the timestamp then, or that partial list would look like a newer version.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due

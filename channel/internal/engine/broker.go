@@ -118,7 +118,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 	}
 	for i := range to {
 		to[i].headers = reservation.appendTo(to[i].headers)
-		// A refused write may delete the payload only if it is the first (i == 0). After that, a stored record needs the payload.
+		// Delete the payload on failure only for the first write (i == 0). After that, a stored record refers to the payload.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err
 		}
@@ -328,9 +328,9 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog reports whether an event from a Broker's log should move to its Trigger's own log. It is called when the event cannot
-// wait in memory. Moving avoids a redelivery, which would repeat the event for the other Triggers. toOwnLog returns true at most
-// once per task.
+// toOwnLog is called when an event can no longer wait in memory. It reports whether to move the event from the Broker's log to its
+// Trigger's own log. Otherwise the Broker's record would be redelivered, and the other Triggers would get the event twice. toOwnLog
+// returns true at most once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false

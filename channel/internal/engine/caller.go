@@ -91,8 +91,8 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	if caller.Workflow { // always wake a calling workflow run: Hand may have given the answer to a stale copy of that run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
-	// Store the answer if no waiting request took it, or if the caller may fetch it again (Named). Also store an answer with a
-	// payload: if the waiting request fails to read the payload, it refers the caller to the stored answer.
+	// Store the answer if no waiting request took it, or if the client chose its own token and so may fetch the answer again. Also store
+	// an answer with a payload, so that the client can fetch it later if the waiting request fails to read the payload.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}

@@ -21,9 +21,9 @@ import (
 //     redelivers the record and rebuilds queue or journal state that may be inconsistent.
 //   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// A step is paused after maxPanics panics. It takes panicWeight successful events to cancel out one panic. A step is also
-	// paused after maxPanics restarts within restartsWithin, regardless of successes, because a single record can cause all the
-	// restarts.
+	// A step is paused after maxPanics panics, but every panicWeight successful events cancel out one panic. A single bad record could
+	// thus restart a busy subscription forever. So a step is also paused if it restarts maxPanics times in the period restartsWithin,
+	// regardless of successes.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute

@@ -111,7 +111,8 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	return o
 }
 
-// beforeStep returns Undecided if the chain's first step should be called now, and in that case starts the CheckpointAfter clock.
+// beforeStep returns Undecided if the chain's first step should be called now. It then also records the chain's start time, from which
+// Tuning.CheckpointAfter is measured.
 func (t *task) beforeStep(s *flow.Step) Outcome {
 	o := t.at.BeforeAttempt(s)
 	if o.Verdict == Undecided {
@@ -137,8 +138,8 @@ func (t *task) wantsTurn(s *flow.Step) bool {
 	return paced && (s.Subscriber.Rate > 0 || s.Subscriber.MaxInFlightPerPod > 0) && !t.turn
 }
 
-// call sends the event to the step. If the reply or dead letter goes to a Broker, the task releases its view of the table during
-// the request. Holding the view would keep a new Trigger from becoming ready until the slowest request had finished.
+// call sends the event to the step. If the reply or dead letter goes to a Broker, the task releases its view of the table during the
+// request. A new Trigger becomes ready only once older views are released, so a slow request would otherwise delay it.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -383,7 +384,8 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 // errCancelledInQueue ends an attempt that has sent nothing. It matches context.Canceled, so that observers do not count a failure.
 var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
 
-// unlessCancelled wraps a request's BeforeSend, which may be nil. A run can be cancelled while its event waits for a limited step.
+// unlessCancelled returns a BeforeSend hook that fails if e's run is cancelled, and otherwise calls the given hook, if any. It catches
+// cancellations that happen while the request waits for a rate or concurrency limit.
 func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event, next func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if eng.hooks.Cancellations.IsCancelled(s, e) {
@@ -439,8 +441,8 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	// This reply uses HTTP only because its destination has an EventPolicy. Send the run's identity along, so that the run
-	// continues.
+	// This reply uses HTTP only because its destination has an EventPolicy. Send the run's identity along, so that the receiving
+	// dispatcher does not start a new run.
 	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil):
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}

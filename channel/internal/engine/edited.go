@@ -105,8 +105,8 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether an answer at the last step s may still have steps to visit, because it follows another version
-// of the Sequence.
+// answerSeeksRoute reports whether a pending answer may have more steps to visit although s is the Sequence's last step. That happens if
+// the event follows another version of the Sequence.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
@@ -135,7 +135,8 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. The bool argument is Outcome.Earlier.
+// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. Pass true if s was called some time ago, as with a late
+// answer.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
@@ -152,8 +153,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// An unchanged table normally means no edit. But if s sends to a Broker, task.call refreshes t.view, so comparing the tables
-	// proves nothing.
+	// If t.view is still the current table, there was normally no edit. That does not hold if s sends to a Broker, because task.call then
+	// replaces t.view with the current table after the call.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -177,7 +178,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	// Route a redelivered event like any other if order matters. On the old route, it could overtake older events on the new route.
+	// After a reordering, a redelivered event normally keeps the old step order. Disable that under per-key ordering, because the event
+	// could overtake older events that follow the new step order.
 	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
@@ -288,8 +290,8 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited. It also returns the branch, if
-// any, that must forward the answer instead. The event waited at the subscription s, which may serve another step by now.
+// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited at s. By now, s may call a different
+// step. If another branch must forward the removed step's answer, that branch is returned too.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -379,8 +381,8 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether a change to the flow has assigned the waiting event rec to another subscription. Such an event
-// moves before it is due, so that r's log can be deleted. The result is always false for records stored after r was created.
+// isElsewhere reports whether a flow edit has assigned the waiting event rec to another subscription. Such an event is moved without
+// waiting for its due time, so that r's log can be deleted. Only records that are older than r are checked.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {

@@ -37,7 +37,7 @@ import (
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
 
-// lastRecords is how long a closing subscription keeps receiving records, so that tasks with a head start can still get theirs.
+// lastRecords is how long a closing subscription keeps receiving, for tasks that started early and still wait for their records.
 const lastRecords = time.Second
 
 // recordTimeout applies to a task that started before its record was stored: it is how long the task waits for that record. After
@@ -75,7 +75,8 @@ func (h *headStarts) open(sub backend.Subscription) {
 	h.sub, h.closed = sub, make(chan struct{})
 }
 
-// endHeadStarts disables head starts, and briefly waits for the records of running tasks so that their steps need not run again.
+// endHeadStarts stops starting tasks before their records are stored. It briefly waits for the records of tasks that have already started,
+// because redelivering those records would run the steps again.
 func (r *runner) endHeadStarts() {
 	h := &r.starts
 	h.mu.Lock()
@@ -176,8 +177,8 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 	return runner
 }
 
-// headStartAddress returns the address at which other processes can hand over records, or "" if a head start is not possible now.
-// Head starts stop when half of r.slots is in use, so that stored records take priority. r.starts.mu must be held.
+// headStartAddress returns the address to which other processes forward the record of a task that started early. It returns "" if no task
+// may start early now, as when half the window is in use: stored records take priority. r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()
@@ -219,7 +220,7 @@ func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	return s
 }
 
-// hasRecord blocks until the task's record arrives. It returns false if the record never will; the task must then end as GivenBack.
+// hasRecord blocks until a task that started early receives its record. If it returns false, the task must end without an ack.
 func (in *input) hasRecord() bool {
 	rec := in.ahead.record(in.r)
 	in.ahead, in.rec = nil, cmp.Or(rec, in.rec)

@@ -65,8 +65,8 @@ type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns two times: when the leased work became due, and when this process became the leader. The first is set only if
-	// the task was started for this lease.
+	// Since returns when the leased work became due, and when this process became the leader. The due time is zero unless the task was
+	// started just to do that work.
 	Since() (due, led time.Time)
 	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
@@ -100,7 +100,7 @@ type StepLink interface {
 type Branches interface {
 	// AddEntry adds headers to a record that enters a channel.
 	AddEntry(*flow.Channel, *backend.Record)
-	// TakenBy returns the Context of an event that s hands to a nested flow.
+	// TakenBy returns e's Context with s recorded as the branch that e entered. It is called before s hands e to a nested flow.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
 	// Answered offers s's answer to a join, and returns Undecided if no join takes it. The answer may be nil.
 	Answered(s *flow.Step, e, answer *event.Event) Outcome
@@ -139,8 +139,8 @@ type Cancellations interface {
 
 // Waker starts sleeping steps ahead of their events.
 type Waker interface {
-	// Calls reports that e is about to be sent. The last argument is egress.Request.Called. The result is nil if no step of the
-	// flow can scale to zero.
+	// Calls reports that e is about to be sent. The last argument later receives the time at which the request got a slot at its target.
+	// The result is nil if no step of the flow can scale to zero.
 	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
 	// Delayed reports that e is due at s after the given duration. It returns how soon to call Delayed again, at most that duration.
 	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration

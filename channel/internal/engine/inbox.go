@@ -41,7 +41,8 @@ func (eng *Engine) HasInbox(uid string) (has, unknown bool) {
 // Name returns the name of the side log.
 func (in Inbox) Name() string { return in.r.source }
 
-// Read subscribes to the inbox and calls read. It resubscribes after each error until the runner stops. ErrNotOurs is not logged.
+// Read subscribes to the inbox and passes the subscription to the given function. It resubscribes after each error until the runner stops.
+// It does not log ErrNotOurs, which only means that another process is the leader.
 func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
 	r := in.r
 	subscribed := func() (err error) {
@@ -81,7 +82,8 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour, if set, runs before the step. If Detour is a Lease, Record is not from a log, and only supplies deduplication keys.
+	// Detour, if set, is work to do before the step is called. If it implements Lease, the job's Record is a placeholder that only
+	// supplies deduplication keys.
 	Detour Detour
 	// Settle, if set, replaces Ack for a Record that was not read from the inbox. Settle is retried until it succeeds.
 	Settle func(context.Context) error

@@ -173,8 +173,9 @@ type Origin struct {
 	Again bool
 }
 
-// Origin returns the record's Origin. Origin.Again is always false for a side log record that was stored before it was due. Such
-// records are redelivered whenever their runner sleeps, so Redelivered does not mean that anyone has processed them.
+// Origin returns when the record became due, and whether a process may have worked on it before. It ignores the redelivery of a side log
+// record that was stored ahead of its due time. A runner leaves such a record unacked while it sleeps, so the broker redelivers the record
+// although nobody has processed it.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -189,12 +190,12 @@ func (in Input) Origin() Origin {
 	return o
 }
 
-// OthersUntil returns the latest time at which another process may have made this record's calls. It returns zero if no other
-// process can have made them. The arguments are the time when this process got the record, and Hooks.LastDeathAfter.
+// OthersUntil returns the latest time at which another process may have been calling steps for this record, or zero if none can have. The
+// arguments are the time when this process got the record, and Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	// Another process may have worked on a redelivered record until now. A redelivery right at the due time does not count: it is
-	// normal after the runner has slept.
+	// Another process may have worked on a redelivered record until now. Ignore a redelivery right at the due time, which only means that
+	// a runner left the record unacked while sleeping until then.
 	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait {
 		return received
 	}

@@ -64,7 +64,8 @@ type intentNote struct {
 	intentName `json:"-"`
 	// Token identifies the task that created the intent.
 	Token string `json:"token"`
-	// Record is a hash that identifies the task's record. Tasks of duplicate records wait for the outcome until Deadline.
+	// Record is a hash that identifies the calling task's record. A task with a duplicate of that record waits for the call's outcome, at
+	// most until the time in Deadline.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
 	// Route is a hash of where the answer goes next. Once Finished is set, a duplicate event with the same Route is discarded.
@@ -213,7 +214,7 @@ func (s *intentStore) delete(ctx context.Context, name intentName) error {
 	return s.store.DeleteNote(ctx, name.Namespace, name.note())
 }
 
-// IntentNeed is the reason passed to SayStoreAway when an event waits because its intent cannot be stored.
+// IntentNeed is the reason that is logged when an unrepeatable call must wait because the payload store is down.
 const IntentNeed = "to store the intent of a call that is not repeatable"
 
 // Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
@@ -305,8 +306,9 @@ func (snd *sender) forgetAnswers() {
 	}
 }
 
-// finishIntents marks the intents of answered calls as finished, so that duplicate records are discarded. It does nothing if the
-// answer only waits in a side log. If that answer turns out to be unreadable, the event runs again and must not be discarded.
+// finishIntents marks the intents of answered calls as finished, so that duplicates of the event are discarded. It does nothing while the
+// answer still waits in a side log. If that answer proved unreadable, the event would start over, and a finished intent would get it
+// discarded as a duplicate.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return

@@ -50,8 +50,8 @@ const neverDue = math.MaxInt64
 // may still be being written, or lie beyond the end of the scan.
 const maxMissed = 16
 
-// newKeyQueues returns empty queues for a leadership term. The label marks this process's records. Pass known=true if the side
-// log is empty.
+// newKeyQueues returns empty queues for a leadership term. The label marks the records that this process writes. Pass known=true if the
+// side log is empty, so that there is nothing to load.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
@@ -128,10 +128,11 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 // next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
 func (l *keyQueues) next() uint64 { return max(l.last+1, uint64(time.Now().UnixNano())) }
 
-// aheadBelow separates two ranges of sequence numbers: nextAhead stays below it (microseconds), and next above it (nanoseconds).
+// aheadBelow separates the sequence numbers of events that jump the queue from all others. The first kind are Unix microseconds (see
+// nextAhead), which are below it. Ordinary numbers are Unix nanoseconds, which are above it.
 const aheadBelow = 1 << 56
 
-// nextAhead returns a sequence number that sorts before all numbers from the method next.
+// nextAhead returns a sequence number for an event that jumps the queue. It sorts before all ordinary sequence numbers.
 func (l *keyQueues) nextAhead() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

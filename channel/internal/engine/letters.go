@@ -37,8 +37,8 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether a dead letter must be stored locally because its event is signed with an unknown key. A sink would
-// receive the event without data and Context, and so could not resend the event once the key is restored.
+// awaitsKey reports whether to keep a dead letter instead of sending it to the sink, because it is signed with an unknown key. The sink
+// would get the event without its data and Context, and so could not resend it once the key is restored.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -137,7 +137,7 @@ func (out *writer) keepLetter(s *flow.Step) error {
 		err = out.storeInSideLog(s, sidelog.DeadLetters, h.Event, nil, &p, cause)
 	}
 	if errors.Is(err, backend.ErrTooLarge) {
-		// Store the original event without the failure details, since it fitted into a record before.
+		// The dead letter is too large. Store the event without the failure details, since it fitted into a record that way before.
 		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil)
 	}
 	EndPublish(h, err)

@@ -269,7 +269,8 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		// If the request fits this share, check the next. But in the step's share (w.in[0]), w must not overtake a larger waiter.
+		// If this share has room for the request, go on to the next share. The exception is the step's own share (w.in[0]) when a larger
+		// holder already waits for it: w must not overtake that holder.
 		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}

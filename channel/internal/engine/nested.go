@@ -81,7 +81,8 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 // that would let one namespace tie up another's window and memory budget.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace hands the event over to the runner of s. A runner must not send HTTP replies or dead letters for another namespace.
+// leaveNamespace hands the event over to the runner of s if s is in another namespace and must send a reply or dead letter over HTTP.
+// Otherwise it returns Undecided. See isForeign for the reason.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

@@ -28,7 +28,7 @@ import (
 type order struct {
 	main    *runner // reads the channel's log, or one partition of it
 	purpose string  // the last part of the side log's name
-	// leader is main's subscription, if it implements backend.Leader.
+	// leader is the subscription to the channel's own log, if that subscription implements backend.Leader.
 	leader atomic.Pointer[backend.Leader]
 	side   atomic.Pointer[runner] // reads the side log
 	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
@@ -64,11 +64,12 @@ const (
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// After a scan, the reader pauses for readRest times the time spent requeueing. Each record counts as at least minReadCost.
+	// readRest scales the pause between side log scans: the pause is this multiple of the time that the last scan spent requeueing
+	// records. That time is estimated as at least minReadCost per record.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
-	// If a scan requeues fewer than maxRequeued records per delivered event, it has spent its time on calls. That time must not
-	// lengthen the pause after the scan, or a key could never catch up with its sender.
+	// maxRequeued is a ratio of requeued records to delivered events. A scan below it spent most of its time calling the step, so its
+	// duration does not lengthen the pause that follows. Otherwise a busy key's queue might never drain.
 	maxRequeued = 32
 	// keyPoll is how often an event checks whether the other runner (main or side) has finished with the event's key.
 	keyPoll = 20 * time.Millisecond
@@ -115,7 +116,8 @@ func (o *order) holds(l *keyQueues) bool {
 	return term != 0 && l.term == term
 }
 
-// begin returns the queues and pins them until end is called. It returns nil if they are not loaded or another process leads.
+// begin returns the per-key queues, and keeps them from being replaced until o.end is called. It returns nil if they are not loaded or
+// another process is the leader.
 func (o *order) begin() *keyQueues {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -249,8 +251,8 @@ func (o *order) forget(l *keyQueues) {
 	})
 }
 
-// yieldToLeader releases this process's unacked records by resubscribing, because a new leader may be waiting for them. It does
-// so only once err has been ErrNotOurs on every call for at least yieldAfter.
+// yieldToLeader releases this process's unacked records by resubscribing, because a new leader may be waiting for them. It acts only after
+// every call for the period yieldAfter has reported lost leadership (ErrNotOurs).
 func (o *order) yieldToLeader(err error) {
 	if !errors.Is(err, ErrNotOurs) {
 		o.lostAt.Store(0)
@@ -341,8 +343,8 @@ func (k *keyTasks) leave(key string) *task {
 	return q[0]
 }
 
-// enterKeyQueue returns ended == false if no earlier event with the same key is waiting. Otherwise it queues the event in the
-// side log, or leaves it for redelivery, and returns the task's ending.
+// enterKeyQueue returns false if the event may be delivered now, because no earlier event with its key is waiting. Otherwise it queues the
+// event in the side log, or leaves it for redelivery, and returns the task's ending and true.
 func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
@@ -359,7 +361,8 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		if l == nil {
 			return flow.GivenBack, true
 		}
-		// If the key's queue is draining, wait in memory while the window has room. The queue would never empty if new events kept joining.
+		// If the key's queued events are being delivered right now, wait in memory for them, as long as the window has room. If every new
+		// event joined the queue, it would never empty.
 		if !r.sideLog && l.isDraining(t.in.rec.Key) && !t.in.holdsUp() {
 			r.order.end()
 			sleep.For(r.session, keyPoll)
@@ -407,7 +410,7 @@ func (r *runner) isCancelled(e *event.Event) bool {
 	return s != nil && eng.hooks.Cancellations.IsCancelled(s, e)
 }
 
-// enter appends the event to the side log if earlier events of its key are waiting. It always unpins l by calling order.end.
+// enter appends the event to the side log if earlier events of its key are waiting. It always releases the queues with order.end.
 func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 	defer q.r.order.end()
 	rank := q.rankIn(l)
@@ -487,7 +490,8 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress, extra ...backend.Header) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, append(extra, l.header(q.number))...)
 	if err == nil && !q.r.order.holds(l) {
-		// Leadership was lost, and the new leader may have missed the copy. Fail, so that the original stays unacked.
+		// This process lost the leadership, and the new leader may not have seen the record just written. Fail, so that the original
+		// record stays unacked and is redelivered.
 		return ErrNotOurs
 	}
 	q.queued = err == nil

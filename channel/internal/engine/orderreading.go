@@ -32,8 +32,8 @@ func (o *order) prepare(side *runner) error {
 	return nil
 }
 
-// findRedriven detects events that any process has redriven into the side log. It returns the number of records minus the number
-// of queued events. It returns 0 if a scan has already checked the same surplus, because the extra records are then duplicates.
+// findRedriven estimates how many events were redriven into the side log, by counting the records that the in-memory queues do not account
+// for. It returns 0 if a scan has already checked that same number of extra records, as they are then duplicates.
 func (o *order) findRedriven(ctx context.Context, l *keyQueues) int {
 	before, _ := l.left()
 	lag, err := o.main.eng.Backend.Lag(ctx, o.log(), o.main.uid)
@@ -102,8 +102,8 @@ func (o *order) read(side *runner) error {
 	}
 }
 
-// trackLoading is called for each record while the queues load. Loading is complete when a record written during this scan is
-// read back. If the side log is moving to another backend, older records may still follow, so the scan starts over.
+// trackLoading is called for each record while the queues load. The scan appends the records to the side log again, so reading one of its
+// own writes means that it has seen them all. That does not hold while the log moves to another backend, so the scan then starts over.
 func (o *order) trackLoading(side *runner, at *scan, own bool) {
 	term := uint64(1)
 	if sub, ok := side.sub.(backend.Leader); ok {

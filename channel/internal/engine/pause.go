@@ -19,7 +19,8 @@ import (
 // A subscription is also treated as paused while another process delivers to it (Subscription.Elsewhere), and while its dead
 // letter storage is full (package letters).
 
-// HeldPurpose names the side log that takes a paused subscription's events when its log changes backend. Resuming delivers them.
+// HeldPurpose names the side log to which a paused subscription's events are copied when its log moves to another backend. They are
+// delivered when the subscription resumes.
 const HeldPurpose = sidelog.Paused
 
 // errPaused cancels the wait for a slot when the step is paused. It wraps ErrStopped, so that observers do not count a failure.

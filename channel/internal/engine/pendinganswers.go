@@ -30,7 +30,8 @@ type answerWrites struct {
 	lost     atomic.Uint64
 }
 
-// due returns when to retry a pending answer. Each failure postpones all answers, so most stay in their log during an outage.
+// due returns when to try storing a pending answer again. A failure to store any answer postpones all of them, so that few are read from
+// the side log during an outage.
 func (w *answerWrites) due(rec *backend.Delivery) time.Time {
 	if at := w.failedAt.Load(); at != nil && at.After(rec.Stored) {
 		return at.Add(answerPause)
@@ -201,7 +202,8 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 	return o, err
 }
 
-// pendingSignedAs returns a synthetic event that represents rec for signing. It has no source, so no sender can submit an equal event.
+// pendingSignedAs returns a stand-in event with which to sign rec. It has no source, unlike any event that a sender can post, so its
+// signature cannot match that of a real event.
 func pendingSignedAs(rec *backend.Record) *event.Event {
 	return &event.Event{ID: fmt.Sprintf("%x", sha256.Sum256(rec.Data))}
 }

@@ -104,7 +104,7 @@ type PodResult struct {
 //	runInPod: offer: how many steps may run there --> Pods.Run
 //	                                                    |-- PodCompleted --> the last answer goes on
 //	                                                    |-- PodSpilled ----> the next step, elsewhere
-//	                                                    '-- PodLost -------> the steps again, in no pod
+//	                                                    '-- PodLost -------> the steps are called again, one by one
 
 // offer returns how many steps of the chain, starting at s, may run in a pod. It excludes unrepeatable steps, because after
 // losing a pod we cannot tell which steps ran. It also excludes steps with a shadow, because a pod does not report their input.
@@ -190,7 +190,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 
 var errNoPod = errors.New("no pod took the event")
 
-// endOffer ends the span of an offer that no pod took, unless a direct call has taken the span over.
+// endOffer ends the trace span of an attempt that found no pod to run in, unless a direct call to the step has reused the span.
 func (snd *sender) endOffer() {
 	if o := snd.offered; o != nil {
 		snd.offered, o.hop.Took, o.hop.Result = nil, time.Since(o.hop.Start), &egress.Result{Err: errNoPod}
@@ -239,7 +239,8 @@ func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) 
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
-// afterSteps returns e with its flow.Run advanced past the given steps, just as the pod's sidecar does for idempotency keys.
+// afterSteps updates e's flow.Run as if e had passed the given steps. The pod's sidecar does the same, so both derive the same idempotency
+// keys.
 func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 	run := flow.RunOf(e)
 	for _, s := range ran {

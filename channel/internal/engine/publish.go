@@ -112,8 +112,8 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	// Start delivery while the record is still being written. Skip this if the event reserves a unique name, because the
-	// duplicate check must come after the write.
+	// Start delivery while the record is still being written. Skip this for an event that must be deduplicated, because the duplicate
+	// check can only run after the write.
 	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) {
 		ahead = eng.headStart(c, e, &r)
 	}
@@ -234,7 +234,8 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 		uid = in.trigger + "/" + uid // add the Trigger, because two Triggers that share a record may both answer to the same step
 	}
 	if s.Part.Parallel && !in.r.sideLog {
-		// Add the filter's UID: a Parallel's filters all read one record, and after a flow change two may forward it to the same step.
+		// Add the filter's UID. All filters of a Parallel read the same record, and after a flow edit two of them may forward it to the
+		// same step. The second write must not be dropped as a duplicate.
 		if own := in.r.eng.Tables.Current().Step(in.r.uid); own != nil && own.Part.Filter && own.Part.Flow == s.Part.Flow && own.Part.Number != s.Part.Number {
 			uid = own.UID + "/" + uid
 		}
@@ -250,9 +251,9 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the deduplication key of a record that results from processing rec. The key is stable across redeliveries, so the
-// backend stores the result once. The exception is a result with a new payload: it gets a new key, because the earlier try's
-// record refers to a payload that will be deleted.
+// dedup returns the deduplication key of a record that results from processing rec. The key is stable across redeliveries, so the backend
+// stores the result once. But a result with a new payload gets a new key. Otherwise the backend would keep only the earlier attempt's
+// record, whose payload will be deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -285,7 +286,7 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered is the Ending of a task that has handed its event on, indexed by kind of destination. ToStep is for nested flow calls.
+// delivered says how a task ends after publishing its event, for each kind of destination. ToStep means a call to a nested flow.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published converts err, the result of publishing the task's event to c, into an Outcome.
@@ -334,7 +335,8 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor implements publish, and reports the given triggers in Hop.For. If the capacity error "full" is not nil, the write fails.
+// publishFor implements publish, and reports the given Trigger names to the Observer. If the error argument is not nil, nothing is stored,
+// and that error is reported as the result.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
@@ -354,7 +356,7 @@ func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flo
 	return err
 }
 
-// store encodes e and appends it to c's log. The caller must already have passed e through rehome.
+// store encodes e and appends it to c's log. Call rehome first, so that a record in c can refer to e's payload.
 func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra []backend.Header) (err error) {
 	eng := out.r.eng
 	if leg == flow.ToDeadLetter {

@@ -17,8 +17,8 @@ import (
 //
 // Events without an ordering key wait in the ordinary side logs, which all partitions share.
 
-// An ordered channel's in-flight window is divided by its number of partitions, but by no more than maxWindowShares. If there are
-// more partitions, other processes are expected to read most of them.
+// maxWindowShares caps the number of parts into which an ordered channel's in-flight window is split, one per partition. If there are more
+// partitions, other processes are expected to read most of them.
 const maxWindowShares = 4
 
 // newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
@@ -48,8 +48,8 @@ func (r *runner) startPartitions(s *flow.Step) {
 	}
 }
 
-// orderOf searches the partitions for the order whose side log has the given purpose, and returns nil if there is none. r must be
-// the runner of partition 0. eng.mu must be held.
+// orderOf returns the per-key ordering state of the partition that uses the given side log, or nil. r must be the runner of partition 0.
+// eng.mu must be held.
 func (r *runner) orderOf(purpose string) *order {
 	for _, p := range append([]*runner{r}, r.partitions...) {
 		if p.order != nil && p.order.purpose == purpose {
@@ -59,7 +59,7 @@ func (r *runner) orderOf(purpose string) *order {
 	return nil
 }
 
-// foundSides handles a listing of the existing side logs. The flag is false if a broker did not respond.
+// foundSides starts readers for the listed side logs. The bool is false if the list is incomplete because a broker did not respond.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
 	eng.hooks.Recorder.Found(names)
@@ -89,7 +89,8 @@ func (eng *Engine) ReadSides(names ...string) {
 
 // startSide starts the runner of a side log of waiting events, if none is running. It ignores other logs. eng.mu must be held.
 func (r *runner) startSide(purpose string) {
-	// A join's journal starts the inbox reader too, because a move to another backend does not recreate an empty inbox.
+	// Start the inbox reader even if only the join's journal was found. The inbox may be missing, because an empty inbox is not recreated
+	// when the logs move to another backend.
 	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal {
 		r.startInbox()
 		return

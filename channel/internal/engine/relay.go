@@ -24,7 +24,8 @@ import (
 //
 // If the next step cannot accept a stream, the answer is spooled to disk and then treated like an answer in memory.
 
-// relay is the egress.Relay of one attempt. It copies the task's state, because an early attempt calls Offer on its own goroutine.
+// relay streams one attempt's answer to the next step, and implements egress.Relay. It holds a copy of the task's state, because Offer may
+// be called from another goroutine.
 type relay struct {
 	*budget.Replies // accounts for the memory of the attempt's answer
 
@@ -103,7 +104,8 @@ func (snd *sender) newRelay(s *flow.Step) *relay {
 	return &snd.relay
 }
 
-// nextStep predicts the step that handOn will choose. It returns nil if there is none, or if the complete answer is needed first.
+// nextStep predicts which step will receive the answer directly (see handOn). It returns nil if there is none, or if the answer must be
+// complete before it is passed on.
 func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	s := l.step
 	if !s.Can(flow.AnswerEarly) || s.Last() && wantsAnswer(answer) || payload.Refers(answer) {
@@ -150,7 +152,8 @@ func (a *earlyAttempt) traced(e *event.Event) *event.Event {
 	return &traced
 }
 
-// finish waits for the early attempt and returns its result. The next early attempt in the chain, if any, becomes l.early.
+// finish waits for the call to which the answer was streamed, and returns its result. If that call's own answer is being streamed to a
+// further step, l.early then refers to that further call.
 func (l *relay) finish(replies *budget.Replies, stored *payload.Tracker, called *atomic.Int64) egress.Result {
 	e := l.early
 	res := e.stream.Finish(called)

@@ -95,7 +95,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	return run.On(e), reservation
 }
 
-// capacityForNames returns an error if the payload store cannot take the names that c needs for deduplication.
+// capacityForNames returns an error if the payload store is missing, or has no room for c's deduplication entries.
 func (eng *Engine) capacityForNames(c *flow.Channel) error {
 	if eng.Claims == nil {
 		return &RefusedError{"deduplicate needs a payload store, and there is none: set claim-check.store"}

@@ -47,7 +47,7 @@ func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		// Count the attempt as a success. A pod recorded a failure because the answer is invalid, but nobody needs that answer.
+		// A pod recorded the attempt as failed because the step's 2xx answer was invalid. Nobody needs that answer, so count a success.
 		return unusableAnswer(tried.Last)
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
@@ -161,7 +161,8 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 	}
 }
 
-// uncounted reports whether a failure is exempt from the retry limit: the target was busy, or a step's only attempt was never sent.
+// uncounted reports whether a failure is exempt from the retry limit. It is if the target was busy, or if the request never reached an
+// unrepeatable step that allows only one attempt.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
 	case s.Unrepeatable && at.maxAttempts(s) == 1 && at.Leg == flow.ToStep && NotSent(res):

@@ -22,9 +22,9 @@ import (
 
 // Rollback configures a downgrade to a release before 0.1, which has no side logs. Waiting events are moved to ordinary logs:
 //
-//	<log>//<uid>/retry-…   an event on its way to the step   --> a log with a subscription like that
-//	                       a dead letter on its way          --> the same: no attempts are left
-//	                       an answer on its way              --> a log whose subscription has no step
+//	<log>//<uid>/retry-…   an event that awaits a retry      --> a log with a copy of its subscription
+//	                       a dead letter for a sink          --> the same log, with its retries used up
+//	                       an answer for a reply address     --> a log whose subscription has no step
 //	<log>//<uid>/dead-letters                                --> a file
 //	<log>//<uid>/delivered-…                                 --> removed
 type Rollback struct {

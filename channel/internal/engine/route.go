@@ -35,7 +35,8 @@ type Position struct {
 	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
 	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown means that Event must not be stored: either only a pod saw the step's real input, or the input's data was not kept.
+	// inputUnknown means that the Event field is only a stand-in for the step's input, and must not be stored. The real input never left a
+	// pod, or its data was not kept.
 	inputUnknown bool
 }
 
@@ -116,7 +117,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	return action{}
 }
 
-// arrive applies the position and the attempts in o to the task. It returns the step and the outcome, adjusted for flow edits.
+// arrive copies the event's new position and retry state from o into the task. It returns s and o, adjusted for flow edits.
 func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	at := &t.at
 	if o.Position.Event != nil {
@@ -201,7 +202,8 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return now, o
 }
 
-// afterAnswer routes the (possibly nil) answer of s to a join, outer flow, caller or reply address. The bool is Outcome.Earlier.
+// afterAnswer routes the answer of s, which may be nil, to a join, outer flow, caller or reply address. Pass true if s was called some
+// time ago, as with a late answer.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
 	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
@@ -338,7 +340,8 @@ func (at *LegState) pause(stays bool) action {
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns the Leg to save with an event in a side log. ToSpill (store for the step) becomes ToStep (call it).
+// legInSideLog returns the stage at which an event resumes after waiting in a side log. An event that was about to be stored for its step
+// (ToSpill) is stored by then, so it resumes by calling the step.
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

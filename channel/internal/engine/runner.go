@@ -278,9 +278,9 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 // sharePause is the poll interval of a subscription that has used up its share of the memory budget.
 const sharePause = 10 * time.Millisecond
 
-// charge acquires n bytes of the memory budget. A subscription may not hold more bytes than the budget has free, so that a
-// hanging step with large events cannot starve other steps. An ordered side log may always have one record in flight, because the
-// records that exhausted the budget may be waiting for that log.
+// charge acquires n bytes of the memory budget. It waits while the subscription holds more than the budget has free, so that a hanging
+// step with large events cannot starve other steps. An ordered side log may exceed the budget by one record. Otherwise it could deadlock,
+// because the events that hold the memory may be waiting for earlier events in that log.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {
@@ -349,7 +349,7 @@ func (r *runner) sleep() {
 	r.resting.Store(true) // after this line, wake may start another goroutine that uses r's fields
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
-		// Wake up to exit: if the runner was stopped just before r.resting was set, that wake call was lost.
+		// The runner was stopped. If that happened before r.resting was set, the wake-up was lost, so repeat it to let the runner exit.
 		r.wake()
 	}
 }
@@ -367,7 +367,7 @@ func (r *runner) rests() bool {
 		return false
 	}
 	if session.Err() != nil {
-		// Wake up again: if the session ended just before r.resting was set, that wake call was lost.
+		// The session has ended. If that happened before r.resting was set, the wake-up was lost, so repeat it.
 		r.wake()
 	}
 	return true

@@ -27,8 +27,8 @@ import (
 // aheadHeader marks a record that an edit has sent back to the first log of its Sequence.
 const aheadHeader = "sidestep-ahead"
 
-// These bound the pause of an event that waits for strays. The minimum exceeds ShortWait, so that the event always waits in the
-// side log, where a stray can overtake it.
+// These bound the pause of an event that waits for a flow edit to move older events of its key. The minimum exceeds ShortWait, so that the
+// event waits in the side log rather than in memory. Only there can the older events get ahead of it.
 const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
@@ -46,7 +46,7 @@ type strays struct {
 
 func hashOfKey(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
 
-// isAhead reports whether r goes before the events that are new to its flow.
+// isAhead reports whether an edit sent r back to its Sequence's first log, where it is delivered before newly posted events.
 func isAhead(r *backend.Record) bool {
 	if text, _, queued := strings.Cut(flow.HeaderValue(r, numberHeader), ";"); queued {
 		number, _ := strconv.ParseUint(text, 10, 64)
@@ -64,7 +64,8 @@ func inOrderedSequence(s *flow.Step) bool {
 	return s.Channel.Ordered && s.Part.Flow != "" && !s.Part.Parallel
 }
 
-// awaitStrays makes the event wait if it could overtake a stray. Otherwise it returns Undecided.
+// awaitStrays makes the event wait if it could overtake an older event of its key that a flow edit may still move (a stray). Otherwise it
+// returns Undecided.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
 	o := t.r.order
 	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
@@ -94,7 +95,8 @@ func (t *task) awaitStrays(s *flow.Step) Outcome {
 	return Outcome{}
 }
 
-// findStrays searches the logs of the steps after s, and returns a new value for strays.keys, or nil if a log cannot be read.
+// findStrays searches the logs of the steps after s for events that were stored before a flow edit. It returns the hashes of their keys,
+// as in strays.keys, or nil if a log cannot be read.
 func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	v, first, keys := t.r.eng.Tables.Current(), s.Part.Number == 0, map[uint32]bool{}
 	var steps []*flow.Step
@@ -131,7 +133,8 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
-// noteStray makes the key's next event search for strays again, if this task may have stored a stray.
+// noteStray checks whether this task may have stored its event under an outdated flow version. If so, it makes the next event with the
+// same key search the logs again, so as not to overtake this one.
 func (t *task) noteStray(ending flow.Ending) {
 	if t.view == nil {
 		return

@@ -98,7 +98,7 @@ func (t *task) run() {
 	}
 	ending := t.work()
 
-	// These writes must be durable before the ack. If one cannot finish, the ending becomes GivenBack and the record is redelivered.
+	// These writes must be durable before the ack. If any of them cannot finish, the record is left unacked and is redelivered.
 	ending = t.in.endHeadStart(ending)
 	ending = t.finishCaller(ending)
 	t.sender.finishIntents(ending)
@@ -267,7 +267,7 @@ func (t *task) proceed() flow.Ending {
 			return flow.GivenBack
 		}
 		t.r.countStuck(t, a.stuck)
-		// Wait, and then try again. If the runner stops first, give up below: the record is still in the log for its next reader.
+		// Wait, and then try again. If the runner stops first, it is safe to give up, because the unacked record will be redelivered.
 		if t.await(a) {
 			continue
 		}

@@ -88,12 +88,13 @@ type TaskWriter Task
 // Writer returns the view that stores the task's work.
 func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 
-// AwaitRecord waits for the task's record to be stored, if the task started early. If the result is false, the task must end as
-// GivenBack.
+// AwaitRecord waits for the task's record to be stored, if the task started early. If it returns false, the task must end without an ack
+// (flow.GivenBack).
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint names the event's current state. Once that state or a later one is durable, the given function runs before the ack,
-// and is retried until it succeeds. The function is dropped if the task reverts to an earlier state or sets another checkpoint.
+// Checkpoint gives the event's current state a name, and registers a function to run once that state or a later one is stored. The
+// function runs before the ack, and is retried until it succeeds. It never runs if the task first reverts to an earlier state or sets
+// another checkpoint.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }

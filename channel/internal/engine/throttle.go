@@ -60,7 +60,7 @@ func (t *task) isThrottled(s *flow.Step) bool {
 	return true
 }
 
-// mayHoldPayloads reports whether the event belongs to work in progress, which must continue in order to free its payloads.
+// mayHoldPayloads reports whether the event's run may already own payloads. Throttling such a run would keep it from freeing them.
 func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	e, in := t.at.Event, t.in.view()
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {

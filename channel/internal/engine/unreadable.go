@@ -35,7 +35,8 @@ func wrapUnreadable(rec *backend.Delivery, log string, why error) *event.Event {
 	}
 }
 
-// isUnreadable reports whether e wraps an unreadable record. It is false for a dead letter, so that a flow can be the dead letter sink.
+// isUnreadable reports whether e wraps a record that is not a CloudEvent. It is false once e is a dead letter, because otherwise a flow
+// that serves as the dead letter sink would refuse e too.
 func isUnreadable(e *event.Event) bool {
 	return e.Type == unreadableType && e.Get("knativeerrorcode") == ""
 }

@@ -10,21 +10,22 @@ import (
 )
 
 const (
-	// ahead is the longest time by which a call may get its permit early. maxUnsent limits a key's permits for calls not yet sent.
+	// A call may get its permit before the rate allows sending it. ahead limits how much earlier, and maxUnsent limits how many such calls
+	// a key may have.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be sent without delaying the next call. Keep it below 40 ms, the time that the constant
-	// "margin" adds to each second.
+	// catchUp is how late a call may be sent without delaying the next call. Keep it below the 40 ms of slack per second that the margin
+	// above provides, or the shorter gap could exceed the server's rate limit.
 	catchUp = 15 * time.Millisecond
-	// maxOvertaken is how many newer calls an older call may overtake as it joins the queue. Calls can arrive out of order
-	// because they are stored concurrently.
+	// maxOvertaken limits how far from the end a call is inserted to keep its queue sorted by age. Calls can arrive out of order because
+	// they are stored concurrently.
 	maxOvertaken = 1024
 
-	// The Limiter tracks up to maxKeys keys individually, a budget that all namespaces share. Further keys are hashed into
-	// overflowKeys shared queues per limit, so they are limited more strictly than configured. Once all limits together have
-	// maxOverflowKeys shared queues, no more are created, and further keys use one last queue per limit, whose hash is lastKey.
+	// The Limiter gives up to maxKeys keys a queue of their own, across all namespaces. Further keys must share queues, and so are limited
+	// more strictly than configured. Each limit has up to overflowKeys shared queues, and all limits together up to maxOverflowKeys.
+	// Beyond that, a limit puts its remaining keys into a single queue, whose hash is lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12
 	maxOverflowKeys = 16 * overflowKeys
@@ -52,8 +53,8 @@ type key struct {
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	inherited       moment // when the key was taken over from another process, or 0: see Limiter.Enqueue
 	permits, unsent int32
-	// gate is a lock that a call holds while it waits to be sent. Only one call per key can thus compete for a server's slots,
-	// which makes the keys share them fairly.
+	// gate is a lock that a call holds while it waits to be sent. Only one call per key thus competes for the server's concurrency slots,
+	// so all keys get a fair share.
 	gate chan struct{}
 
 	due  moment
@@ -160,8 +161,8 @@ func (l *limit) next(k *key) moment {
 // flight, and a process may have only Limiter.window records of a log in flight.
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns the time at which k may get its next permit, or false if one of k's calls must first be sent or answered. A key
-// gets no more permits once it holds as many as are still free, so that slow keys cannot starve a new key.
+// opens returns the time at which k may get its next permit, or false if one of k's calls must first be sent or answered. A key must wait
+// once it holds as many permits as the limit has left, so that slow keys cannot starve a new key.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()
@@ -184,7 +185,7 @@ func (l *limit) changed(k *key) {
 	l.serve()
 }
 
-// schedule puts k on the agenda for the time of its next permit. An idle key is scheduled for deletion instead.
+// schedule puts k in the timer heap, at the time of its next permit. An idle key is scheduled for deletion instead.
 func (l *limit) schedule(k *key) {
 	now := l.lim.now()
 	at, listed := l.opens(k)

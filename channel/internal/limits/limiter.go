@@ -87,7 +87,8 @@ func (lim *Limiter) rulesOf(v *flow.View) map[Name]Rule {
 	current, removed := map[Name]Rule{}, map[Name]Rule{}
 	for s := range v.Steps() {
 		rules := current
-		// Users cannot change a removed step, so use its limits only where no current step declares the same limit.
+		// A removed step's limits apply only if no current step declares the same limit. Otherwise users could not raise that limit,
+		// because a removed step cannot be edited.
 		if s.Channel.Draining || s.Channel.Closed || s.Removed() {
 			rules = removed
 		}

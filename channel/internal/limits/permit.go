@@ -28,7 +28,7 @@ func (t *Permit) Await(ctx context.Context, takeSlot func(alone bool) error) err
 	}
 	for {
 		switch wait, alone := t.untilTurn(); {
-		// The wait is too long to spend here. Since the permit was granted, its limit key has been paused or given a lower rate.
+		// The key was paused or its rate was lowered after the permit was granted. Give up, rather than hold the permit that long.
 		case wait > 2*ahead:
 			return egress.ErrNoPlace
 		case wait <= 0:

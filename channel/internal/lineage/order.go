@@ -235,7 +235,8 @@ func (a appliedAt) add(e edit) {
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		// The process started at e.at but could not reach the store. Use that time, so that changes made since then stay newer.
+		// The process started a while ago, but could not reach the store then. Date its version to the start (e.at), so that edits that
+		// other processes have made since still count as newer.
 		a[own] = e.at.UnixNano()
 		return
 	}
@@ -292,8 +293,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case e.Stored.UnixNano() >= since:
 		return true // stored after our version was applied, so assume a newer version whose timestamp is not yet written
 	}
-	// The event was stored before our version was applied, so record the event's version as the oldest. Otherwise that version
-	// would look new once the event is stored again.
+	// The event was stored before our version was applied, so its version is older. Remember that with the lowest timestamp. Otherwise
+	// storing the event again, with a later time, would make its version look newer than ours.
 	f.times[e.Steps] = 1
 	return false
 }

@@ -88,8 +88,8 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// A buffered entry may be discarded, so write this entry now if later entries cannot replace it. That is the case if it lists
-	// several branches, ends the run, or records the event that a step sent to a Broker. Also write it now if the buffer is full.
+	// A buffered entry is discarded if the run soon writes another. So skip the buffer if this entry has facts that later ones lack:
+	// several branches, the run's end, or the event that a step sent to a Broker. Also skip the buffer if it is full.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 		p.releaseInput(true)

@@ -177,8 +177,8 @@ func (recorder *Recorder) lose(f *recordedFlow, entries int64, since time.Time, 
 	g.Entries, g.Until = g.Entries+entries, time.Now()
 }
 
-// writeGaps stores the gaps that have grown since the last call, and forgets the others. Gaps are exempt from the backlog's size
-// limit, so that they survive a restart.
+// writeGaps stores each period of lost history entries that has grown since the last call, and stops tracking the others. It writes even
+// if the backlog is over its size limit, so that the loss is still known after a restart.
 func (recorder *Recorder) writeGaps(ctx context.Context) {
 	grown := map[*gap]history.Gap{}
 	recorder.gaps.mu.Lock()

@@ -37,8 +37,8 @@ func (p *Page) keepInput(e *event.Event) {
 	}
 }
 
-// releaseInput frees the copy made by keepInput, and must be called once. If passed true, it first records the labels, in the
-// background.
+// releaseInput frees the copy of the workflow's input, and must be called once. If passed true, it first computes and records the run's
+// labels from that copy, in the background.
 func (p *Page) releaseInput(label bool) {
 	r, f, e := p.recorder, p.flow, p.input
 	if e == nil {

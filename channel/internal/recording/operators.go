@@ -39,7 +39,7 @@ func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page
 	return pages
 }
 
-// Cancelled records in history that e's run is cancelled. Waiting for e's task to record it would not do: e may not be read for days.
+// Cancelled records in history that e's run is cancelled. This cannot be left to e's task, because e may wait in its log for days.
 func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})

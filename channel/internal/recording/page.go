@@ -59,7 +59,8 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// If activation is set, an entry's ID is built from activation and part (the entry's number) instead of the steps. See replay.go.
+	// If activation is set, entry IDs are built from that name and the entry's number (the field below), instead of from a hash of the
+	// steps. See replay.go.
 	activation string
 	part       int
 	taped      []byte
@@ -107,7 +108,8 @@ func (p *Page) Start(e *event.Event, input []byte) {
 	}
 }
 
-// HasSink reports whether Start emits a lifecycle event. If so, the run's event must be stored before Start is called.
+// HasSink reports whether the flow has a sink for lifecycle events. If so, Start announces the run there, and must not be called until the
+// run's event is stored.
 func (p *Page) HasSink() bool { return p.flow.hasSink }
 
 // Follows records which workflow definition the run executes.
@@ -221,8 +223,8 @@ func (p *Page) setStatus(status history.Status, seq int64) {
 // finish completes the run or branch with its latest answer. If that answer is a workflow's error, the status is Faulted.
 func (p *Page) finish() {
 	if p.setStatus(history.Completed, seqEnded); !p.endedAt.IsZero() {
-		// Do not let the run end before its last step. That could happen because endedAt is rounded down to milliseconds, and
-		// because a reply may follow.
+		// Use the end of the last recorded step if that is later than p.endedAt. It can be, because p.endedAt is rounded down to
+		// milliseconds, and the reply is sent after the workflow ends.
 		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) {
 			p.entry.Ended = p.now()
 		}
@@ -283,7 +285,7 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	// Identify a woken run by its wait. The record that woke the run may differ after a crash.
+	// Identify a resumed run by the wait that just ended, not by the record that woke it. That record may differ after a crash.
 	case p.task.Input().Lease != nil:
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}

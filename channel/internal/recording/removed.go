@@ -64,8 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// Do not drop the runs while the namespace has a closed channel, which may hold this flow's events. We cannot check
-			// that by name, because on Kubernetes only workflows keep their name after removal.
+			// Do not mark the runs as dropped while any closed channel in the namespace may still hold their events. We cannot tell which
+			// flow such a channel belonged to, because on Kubernetes only workflows keep their name after removal.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

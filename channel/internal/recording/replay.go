@@ -18,8 +18,8 @@ func (p *Page) Open(activation string) {
 	}
 }
 
-// MustFlush reports whether Flush must be called before the run is stored. Without the flush, a crash could lose the recorded
-// steps, because they are not replayed once the run has resumed and moved on.
+// MustFlush reports whether Flush must be called before the run is stored. Once the stored run resumes, crash recovery no longer replays
+// its earlier steps, so any of them that were not flushed would be missing from history.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.

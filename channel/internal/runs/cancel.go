@@ -74,7 +74,8 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	}
 	// Search again, because the run may have moved to another wait before the cancellation was stored.
 	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
-	// If c named a later event of the run, the first search found only the logs with that event. So search all logs again.
+	// If c identified the run by a step's answer rather than its original event, the first search skipped the run's other records. So read
+	// all logs again from the start.
 	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source {
 		q.logs = nil
 	}
@@ -258,8 +259,8 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Cancel's search misses a run that is just entering a wait. Return the run's step and event, so that this task records the
-	// cancellation instead.
+	// Cancel cannot find a run that is just starting to wait for a late answer. Return the run's step and event, so that this task records
+	// the cancellation instead.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}

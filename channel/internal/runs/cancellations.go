@@ -278,8 +278,8 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	}
 }
 
-// prune returns the IDs of long-cancelled runs that have no records left. Pass it the previous call's result: it deletes a run's
-// cancellation only if both calls found the ID, because a single search can miss a record that is moving between logs.
+// prune deletes old cancellations whose runs have no records left. One search can miss a record that is moving between logs, so two
+// consecutive calls must agree. prune returns the IDs of the runs that it did not find; pass them to the next call.
 func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
 	for _, c := range reg.known.byName() {

@@ -43,10 +43,10 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
-	// Distinct tidies the list for display by omitting superseded records. Unless ID or Entry is set, it also omits events that
-	// wait for a run to listen.
+	// Distinct omits a run's old record if the run has been stored again. Unless ID or Entry is set, it also omits Broker events that no
+	// workflow run listens for yet.
 	Distinct bool
-	// Cancelled selects the records that cancelled runs have left in backlogs, instead of all other records.
+	// Cancelled selects only the records that cancelled runs have left in backlogs. Otherwise those records are omitted.
 	Cancelled bool
 
 	entries map[string]bool // if not nil, only runs whose flow.Run.Entry is in this set match
@@ -415,7 +415,7 @@ type StoredRun struct {
 	Since, Until time.Time
 	// Progress holds the failed attempts, or nil if there were none.
 	Progress *flow.Progress
-	// StoreNeed says what the step needs the payload store for, while it waits for that store. It is set only with ForTurn.
+	// StoreNeed says why the step is waiting for the payload store, if it is. It is set only for a queued event (ForTurn).
 	StoreNeed string
 	// NewerVersion is true if the run needs a newer version of its flow than this process has, and waits for a process that has it.
 	NewerVersion bool

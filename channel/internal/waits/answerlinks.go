@@ -68,7 +68,8 @@ const keyLength = 2 * len(join.Key{})
 func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err error) {
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // cannot fail: the token's signature was verified
-	// Read the wait first and the verdict second. Closing a link writes them in reverse, so a closed wait's verdict is never missed.
+	// Read the wait's state before the verdict, which says how the wait ended. Closing a link writes the verdict first, so if we see a
+	// closed wait, we also see its verdict.
 	if l.wait, err = co.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	// The step is missing, perhaps only briefly. Even so, tell the sender of a second answer that it came too late.
+	// The wait has ended and its step is missing, perhaps only briefly. If the link was answered, report that rather than "gone".
 	case l.host == nil && over:
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
@@ -185,7 +186,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// Keep the answer for at least an hour, because l.within is zero if the step no longer allows late answers.
+	// Keep the answer for at least an hour. The step's timeout (l.within) is zero if the step no longer allows late answers.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)

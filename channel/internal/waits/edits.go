@@ -152,10 +152,9 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves a wait from the given step, which was removed, to another step. The wait is either an event that awaits a
-// late answer, or an answer that came before its event. Whichever of the two moves first records the new step in the link's
-// LinkWait, so that the other can follow. A wait never returns to a journal that has marked it as consumed, because flows shrink
-// from the end.
+// moveLateWait moves a wait for a late answer from a removed step to another step. The journal holds either the waiting event, or an
+// answer that arrived before the event. Whichever moves first records the new step in the link's LinkWait, so that the other can follow.
+// The old journal marks the wait as consumed. That is safe, because flows shrink from the end, so the wait never moves back there.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {

@@ -93,8 +93,8 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		// Check for dead-lettered runs now, and remember the result. When e expires, such a run may have been redriven without
-		// listening yet.
+		// Remember now whether the workflow has dead letters, because e is then kept longer for them. Checking only when e expires would
+		// miss a run that was just redriven and is not listening yet.
 		t.deadRunsSeen(s, j)
 	}
 	return nil
@@ -154,8 +154,8 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 // sortingWait limits how long a run's wake-up is delayed to let earlier inbox records reach the run's mailbox first.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierSignals waits for the inbox records already in progress, and adds this run's records to the task's lease. Inbox
-// records are processed concurrently, so without this a later answer could overtake an earlier event.
+// awaitEarlierSignals delays waking a run until the inbox records received so far are processed, so that the run gets all of its signals
+// among them. Records are processed concurrently, so otherwise a later answer could overtake an earlier event.
 func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
 	c.term.unsorted.Delete(t.Input().Record) // the task must not wait for its own record

@@ -134,7 +134,7 @@ func (j *term) closeQueues() {
 	}
 }
 
-// wakeGranted starts a task for each part that is ready to wake. It runs until the term ends.
+// wakeGranted starts a task for each throttled event or run that may now continue. It runs while this process leads the join.
 func (j *term) wakeGranted() error {
 	defer j.closeQueues()
 	waking, ctx := errgroup.WithContext(j.ctx)
@@ -176,7 +176,7 @@ func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	done := func() {
 		g.permit.End()
 		j.Release(c)
-		// The part has left the limiter's queue, so set a timer to retry the part in case it is still waiting.
+		// If the task did not finish, the event is still in the journal but no longer in the limiter's queue. Set a timer to retry it.
 		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait))
 	}
 	var job *engine.Job

@@ -46,8 +46,8 @@ type indexedAnswer struct {
 	after   backend.Position // position of the preceding record
 }
 
-// firstAnswer returns the Subject of the link's first answer in an inbox. The last argument is the Subject of the answer that the
-// caller stored; it is returned if the inbox no longer holds any answer.
+// firstAnswer returns the ID (Part.Subject) of the link's first answer in an inbox. The last argument is the ID of the caller's own
+// answer, which is returned if the inbox no longer holds any answer to the link.
 func (all *inboxIndexes) firstAnswer(ctx context.Context, b backend.Backend, log string, link join.Key, own string) (string, error) {
 	first, found, err := all.of(log).find(ctx, b, link)
 	if err != nil || !found || first.subject == own {

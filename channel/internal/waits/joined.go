@@ -40,11 +40,12 @@ type lease struct {
 	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the part that completed the wait, or nil if due is set. payloads lists the payloads of all parts.
+	// last is the part that completed the wait, or nil if the task has no record of its own. payloads lists all parts' payloads.
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // the wait is for a late answer
-	// woken is the workflow run combined with the answers and events that woke it. It is nil unless all of them were stored.
+	// woken is the workflow run combined with the answers and events that woke it. It is set only if the run and these signals are all
+	// stored, so that the run would wake in the same state after a crash.
 	woken *event.Event
 	// signals holds the answers and events that woke the workflow run, and the stored run itself.
 	signals []join.Piece

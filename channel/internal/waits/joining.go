@@ -40,7 +40,7 @@ type pendingPart struct {
 	branches flow.Steps
 	// goesOn is set if the task has other work after submitting the part, and so cannot process the joined event.
 	goesOn bool
-	// stored forces the part to be stored even if it completes the wait, because its step must not run twice.
+	// stored forces the part to be stored even if it completes the wait. Otherwise a crash would repeat an unrepeatable step.
 	stored bool
 	// inInbox is set if the task read this part from the join's inbox.
 	inInbox bool
@@ -91,18 +91,18 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 // join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	// The event got no ticket when it passed the branch's filter, so the join did not exist at that time.
+	// The branch's filter attaches a join ticket whenever there is a join. This event passed the filter and has none.
 	case !s.Part.Filter:
 		return t.Chain().Replay == ""
 	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // here a missing entryHeader proves nothing
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	// For a redriven event, a missing ticket proves nothing: the signing key may just have been missing.
+	// A redriven event may have had a join ticket and lost it, because the key that signed the ticket was unavailable.
 	case t.Input().SideLog:
 		return !t.Input().IsRedriven()
 	}
-	// A missing entryHeader shows that there was no join, but only in a record that Sidestep wrote.
+	// Sidestep adds entryHeader whenever there is a join. Other programs never do, so its absence counts only in our own records.
 	_, ours := flow.StoredRun(&t.Input().Record.Record)
 	return ours
 }
@@ -224,7 +224,8 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 // joins.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	// Do not search removed flows after ErrCannotReturn. The branch must not fail, because a redrive can still deliver its answer.
+	// Skip removed flows if the event failed only because its calling step is gone. A redrive can still deliver the answer, so the join
+	// must not be told that the branch failed.
 	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) {
 		s, _ = v.Held().StepOf(to)
 	}
@@ -327,9 +328,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A woken run that waits again must be
-// added directly, so that it is stored before its old copy is marked consumed. Otherwise a crash could leave two copies that saw
-// different signals.
+// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A resumed workflow run that waits again must be
+// added directly, so that its new state is in the journal before its old state is marked consumed. Otherwise a crash could leave two
+// copies of the run that received different signals.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key

@@ -75,13 +75,13 @@ func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event)
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// Drop the approval choice if no approval step comes before s. Only the sender can then have set it, so it must not be passed on.
+	// If no approval step comes before s, an approval decision on e can only have come from the sender. Do not pass it on.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
-		// Close the link only if nothing waits on it. If Until is set, a duplicate of the event is waiting.
+		// Leave the link open if it has a deadline (n.Until), which means that a duplicate of the event is waiting for the answer.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
 			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
 				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // retried in the background on failure
@@ -187,7 +187,7 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		// The input's approval choice may have been set by the sender. Drop it, so that the answer does not inherit it.
 		e = e.Drop(ChoiceAttribute)
 	}
-	// Start a new round, so that e gets a new link and key if it is later redriven. The current link cannot be used again.
+	// The current link cannot be used again. Increment the run's Round, so that a redrive of e gets a new link and idempotency key.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)
 	if s.Channel.Trigger != nil && o.Answer != nil && (posted.Outcome == join.Missing || posted.Event.Type == ChoiceType) {
 		run := flow.ContextOf(e)

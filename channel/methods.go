@@ -178,7 +178,7 @@ func (d *Dispatcher) Tune(t Tuning) error {
 // SetScales says which Knative Services have pods. The keys are hosts that begin with "name.namespace". The Dispatcher keeps the map.
 func (d *Dispatcher) SetScales(scales map[string]Scale) { d.waker.SetScales(scales) }
 
-// Wakings returns the wakings and cold starts of each server that can scale to zero.
+// Wakings returns the counts of wake-ups and cold starts for each server that can scale to zero.
 func (d *Dispatcher) Wakings() []Wakings { return d.waker.Counts() }
 
 // PayloadRoom returns an error if ingress should currently refuse a payload for c. length is negative if unknown. The check does

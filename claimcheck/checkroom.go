@@ -199,8 +199,8 @@ type Payload struct {
 	Length int64
 	// Limit is the largest accepted size in bytes; 0 means no limit.
 	Limit int64
-	// Same optionally names a stored payload that the new payload may equal, such as the input of the step that is answering. If
-	// the two are equal, the stored payload is reused.
+	// Same is an optional stored payload that may have the same content, such as the input of a step whose answer is being stored. If the
+	// content does match, the stored payload is reused.
 	Same *Claim
 }
 

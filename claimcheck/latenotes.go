@@ -33,13 +33,13 @@ type lateNote struct {
 	until time.Time
 }
 
-// PutNoteSoon is like PutNote, for a short text whose writer cannot wait. If the store is full or unavailable, it returns the
-// error and retries in the background for a minute. During the retries, the Note method of this Checkroom already finds the text.
+// PutNoteSoon is like PutNote, for a short text whose writer cannot wait. If the store is full or unavailable, it returns the error and
+// retries in the background for a minute. Meanwhile r.Note returns the text from memory.
 func (r *Checkroom) PutNoteSoon(ctx context.Context, namespace, name string, text []byte) error {
 	return r.PutLastingNote(ctx, namespace, name, text, NoteTTL)
 }
 
-// PutLastingNote is PutNoteSoon for a note that lasts for ttl. The sweepers of older releases delete it after NoteTTL.
+// PutLastingNote is like PutNoteSoon, but the note expires after ttl. Older releases ignore that, and delete the note after NoteTTL.
 func (r *Checkroom) PutLastingNote(ctx context.Context, namespace, name string, text []byte, ttl time.Duration) error {
 	err := r.putNote(ctx, namespace, name, text, ttl)
 	l, key := &r.late, noteName{namespace, name}

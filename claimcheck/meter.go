@@ -5,13 +5,11 @@ import (
 	"io"
 )
 
-// Meter wraps the given reader for use as Payload.Rest, and charges the bytes read to a namespace's quota. A single check with
-// Room before the upload would miss concurrent uploads and payloads of unknown length. Close the returned reader once the payload
-// is stored.
+// Meter wraps a reader for use as Payload.Rest, and charges the bytes to a namespace's quota as they are read. Checking the quota only
+// before the upload would miss concurrent uploads and payloads of unknown length. Close the returned reader once the payload is stored.
 //
-// A read fails with a QuotaError when the namespace would exceed a multiple of its quota. The last argument is the factor, and 0
-// disables this check. If the payload alone exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying
-// would not help.
+// A read fails with a QuotaError once the namespace uses more than "quotas" times its quota; 0 disables this check. If the payload alone
+// exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying would not help.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }

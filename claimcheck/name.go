@@ -13,8 +13,8 @@ import (
 // is enough to find the expired objects:
 //
 //	payload/<namespace>/<random>-<expiry>              a payload and its block hashes
-//	renewed/<namespace>/<random>-<expiry>.<expiry>     empty: lives until then
-//	linked/<namespace>/<random>-<expiry>.<expiry>      empty: a link to it does
+//	renewed/<namespace>/<random>-<expiry>.<expiry>     empty: the payload is renewed until the second expiry
+//	linked/<namespace>/<random>-<expiry>.<expiry>      empty: a link to the payload is valid until the second expiry
 //
 // <namespace> is the namespace of the channels that may refer to the payload. <random> is 128 bits and <expiry> is Unix seconds,
 // both in hexadecimal. The empty objects are called markers. A renewal adds a marker and never changes one, so that concurrent

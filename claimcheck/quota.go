@@ -15,7 +15,7 @@ import (
 // storing an event. Checkroom.Store ignores the quota, so that the responses of steps can always be stored. It enforces only a
 // second limit, the namespace's share of the store: see share.go.
 //
-//	every 5 s: is more in use than free? --no--> any number is allowed
+//	every 5 s: is more in use than free? --no--> no namespace is limited
 //	                  |yes
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since

@@ -41,9 +41,9 @@ func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 
 // ranged is a seekable payload reader that loads and verifies one block at a time.
 //
-//	Seek: only at          Read: block of at at hand? --> copy
-//	                             next of body? --------> read it whole, verify, copy
-//	                             else -----------------> open the object from its start on
+//	Read: the block is already loaded ------> copy
+//	      it is next in the open stream ----> read it whole, verify, copy
+//	      otherwise, as after a Seek -------> reopen the object at that block, then as above
 type ranged struct {
 	ctx     context.Context
 	store   Store

@@ -4,10 +4,11 @@ package claimcheck
 // share is three quarters of the space that other namespaces do not use. Beyond its share, the store is full for this namespace
 // only. Notes (small named objects) are exempt, because runs need them in order to finish.
 
-// shareLeft returns how many bytes a namespace may add. The caller must hold u.mu. The result is meaningless if u.alone is nil.
+// shareLeft returns how many more bytes a namespace may store, and how many it uses. The result is meaningless if no limit applies
+// (u.alone is nil). The caller must hold u.mu.
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	// Usage is not measured while half of the store is free. It is then enough to count the bytes added since the last check.
+	// While half of the store is free, usage per namespace is not measured. Count only the bytes added since the last check.
 	if u.uses == nil {
 		held = max(0, u.added[namespace])
 	}
@@ -40,7 +41,7 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add charges n bytes. It returns a QuotaError if the namespace's share cannot hold them plus the bytes still to come ("following").
+// add charges n bytes to the namespace. It returns a QuotaError if the rest of the payload ("following" bytes) would then not fit.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

@@ -158,7 +158,8 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// Skip payloads that an unacked record may refer to. Do so before reading the renewals, so as not to miss a concurrent renewal.
+		// Skip payloads that an unacked record may refer to. This check must come before the renewals are read: a publisher renews before
+		// it acks, so in this order the sweep sees either the unacked record or the renewal.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}

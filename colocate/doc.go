@@ -12,7 +12,7 @@
 //	                         POST --------------> sidecar --> step --> step
 //	                              <-------------- outcome, event, load
 //	                                                 |
-//	 channel.PodResult: completed | spilled at k | lost | not run (go plain)
+//	 channel.PodResult: completed | stopped at step k | lost | not run (call the steps directly)
 //
 // The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its
 // sidecar, and stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. A

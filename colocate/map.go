@@ -45,8 +45,8 @@ type Pod struct {
 	// OnDemand marks a workload that any request would start, such as a Knative Service. The handshake is then delayed until
 	// there is a chain to run. Such a Pod stands for all pods behind the URL, which all report the same UID.
 	OnDemand bool
-	// StandIn marks an OnDemand workload that runs copies of steps, so that their own pods can stay at zero. It is used even for
-	// a single step, and events wait for its first handshake.
+	// StandIn marks an OnDemand workload that runs copies of steps, so that the steps' own Services can stay scaled to zero. It is used
+	// even for a single step, and events wait for its first handshake.
 	StandIn bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16

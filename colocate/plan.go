@@ -209,8 +209,8 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 // errToken means that a step's token is currently unavailable.
 var errToken = errors.New("no token")
 
-// header returns the signed slip for the first n steps of r, from the signer's cache if possible. With wantsAnswer, the sidecar
-// returns the last answer even if that step has no reply destination.
+// header returns the signed routing slip for the first n steps of r, from the signer's cache if possible. If wantsAnswer is set, the
+// sidecar returns the last step's answer even if that step has no reply destination.
 func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wantsAnswer bool) (header string, err error) {
 	key := wire.Key{Pod: uid, Chain: r.keys[n-1]}
 	if wantsAnswer {
@@ -229,7 +229,8 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns the longest total time that the given calls can take, assuming that none starts after the budget is used up.
+// timeoutOf returns the longest total time that the given calls can take. It assumes that no call starts once the chain has run for the
+// duration "budget".
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {

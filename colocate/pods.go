@@ -196,8 +196,8 @@ func (p *pod) stop() {
 	}
 }
 
-// wakeOnDemand starts handshakes with the OnDemand pods that host at least two of l's steps. One step needs no sidecar, unless
-// the pod is a stand-in.
+// wakeOnDemand starts handshakes with the OnDemand pods that could run l's steps. It skips a pod that hosts only one of the steps, because
+// a single step is called directly. A pod with StandIn set is never skipped.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
 		if len(l.in(d)) < 2 && !d.StandIn {
@@ -356,7 +356,7 @@ func (s *set) update(x *index) {
 	s.Update(replicas)
 }
 
-// holds returns how many of the given services the pod hosts, counting from the first and stopping at a service that it does not host.
+// holds returns the length of the longest prefix of services that the pod hosts.
 func (p *pod) holds(services []string) int {
 	for i, name := range services {
 		if _, ok := p.ports[name]; !ok {

@@ -101,7 +101,7 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	// We were offered a slot, but a late "busy" response made the balancer skip its pod. Retry now.
+	// A finished chain offered us its slot, but a delayed "busy" response then made the balancer skip that pod. Retry it now.
 	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):

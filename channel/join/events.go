@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits until a run listens for it. The name parameter is the key that it waits
-// under. A filter may file one event under several keys; pass the first of them in the parameter "usual". Deliveries are recorded
-// under that key, so that the event is delivered once.
+// EventPart returns the part for an event that waits under the key "name" until a run listens for it. A filter may store one event under
+// several keys, and "usual" must be the first of them. Delivery is always recorded under that first key, so that the event is delivered
+// only once.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
@@ -24,8 +24,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. p.ID cannot serve as that
-// ID, because the journal also records p.ID when the event expires undelivered, and the sender may then retry.
+// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. It does not use p.ID, which is
+// also recorded when the event expires undelivered. A sender's retry of an expired event would then look delivered.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}

@@ -152,8 +152,8 @@ func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	return j.x.used > parts, true
 }
 
-// Behind reports whether CatchUp should be called. That is so if this process has appended records that it has not read back. It
-// is also so if a key is due, because another process may already have handled that key.
+// Behind reports whether CatchUp is needed: either this process has not yet read back its own appends, or a key is due. A due key needs a
+// fresh read because another process may already have handled it.
 func (j *Journal) Behind() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -253,7 +253,8 @@ func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	return j.mark(ctx, c, c.parts[0].id.once())
 }
 
-// mark records in the journal that c's parts are consumed, and removes them. If closes is set, later parts for the key are Late.
+// mark records in the journal that c's parts are consumed, and removes them from the index. If "closes" is set, it also marks the key as
+// finished, so that parts that arrive afterwards count as late.
 func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
 	if closes {

@@ -34,8 +34,8 @@ func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	// Close a single-use key, except when moving an answer that came before its event. That event may still arrive under this
-	// key, and must then be able to wait until it is moved too.
+	// Mark a single-use key as finished, unless the moved part is a late answer that overtook its event. That event may still arrive under
+	// this key, and must be able to wait here until it is moved too.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 

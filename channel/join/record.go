@@ -108,8 +108,8 @@ type Part struct {
 	ID  ID
 	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late means that the join may already have ended without this part. If all parts of a key are Late, they are passed on only
-	// if none is missing.
+	// Late means that the join may already have ended without this part. A key that has only such parts is passed on only if they make a
+	// complete join.
 	Late    bool
 	Outcome Outcome
 	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.

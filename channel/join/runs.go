@@ -66,7 +66,8 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part for a run that waits in its mailbox. The argument "wait" must be different each time the run waits.
+// RunPart returns the part for a run that waits in its mailbox. The part's ID is derived from "wait", which must therefore be different
+// each time the run waits.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -142,8 +143,8 @@ func (x *index) stopListening(h handle) {
 	}
 }
 
-// mustTake reports whether p must be accepted even if the journal is full, because losing p would leave a run waiting. The second
-// argument is the number of parts that p.Key already has.
+// mustTake reports whether p must be accepted even if the journal is full, because losing p would leave a run waiting. "others" is the
+// number of parts that p.Key already has.
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:

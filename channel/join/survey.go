@@ -63,8 +63,8 @@ func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunR
 // IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }
 
-// Withdraw permanently removes the parts in the first slice, which share one key. The parts in the second slice keep waiting
-// until their deadlines. Any lease on the key ends.
+// Withdraw permanently removes some of one key's parts ("gone"). The key's other parts ("staying") keep waiting until their deadlines. Any
+// lease on the key ends.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID
 	if gone[0].ID.once() {

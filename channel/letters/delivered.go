@@ -67,7 +67,8 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition splits each deliveredLog by part.from. This separates a step's own events from events inherited from removed steps.
+// byPosition regroups side logs by the step that first retained their events. This separates a step's own events from events that it
+// inherited from removed steps.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -197,9 +198,9 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// A stand-in (a record with standsIn set) is offered only if its run has no regular record for the step. Pass 1 offers the
-	// regular records, and collects the few runs that have stand-ins. Pass 2 removes the runs with a regular record from that
-	// set. Pass 3 offers the stand-ins of the remaining runs.
+	// A fallback record (standsIn) is replayed only if its run has no regular record for the step. Pass 1 replays the regular records, and
+	// collects the few runs that have fallbacks. Pass 2 removes the runs with a regular record from that set. Pass 3 replays the fallbacks
+	// of the remaining runs.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {

@@ -22,13 +22,13 @@ import (
 // maxRejoined limits the total data of the dead letters that are merged into one event, because the merge happens in memory.
 const maxRejoined = 16 << 20
 
-// lateBranches indexes the chosen dead letters of late branches in one log.
+// lateBranches indexes the selected dead letters of one log that hold answers which arrived after their join had timed out.
 type lateBranches struct {
 	of     map[string][]lateLetter   // by the key of their join
 	joined map[backend.Position]bool // the letters that were redriven as part of another letter
 }
 
-// lateLetter has the positions of a letter and of its predecessor, because a log can only be read after a position.
+// lateLetter locates a dead letter. It includes the previous record's position, because a read starts after the given position.
 type lateLetter struct{ previous, at backend.Position }
 
 // joinKey returns the key of the incomplete join that l comes from, or "".

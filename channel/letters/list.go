@@ -78,8 +78,8 @@ type Letter struct {
 type LetterChoice struct {
 	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored makes the filter in the field Of apply to the subscription that stores a letter. By default the filter applies to
-	// the step that a redrive would call. The two differ if the step has moved to another position in its flow.
+	// Stored selects a letter by the subscription that stores it. By default, the Of filter is applied to the step that a redrive would
+	// call. The two differ if the step has moved to another position in its flow.
 	Stored bool
 	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
 	Inner func(channel string) bool

@@ -277,8 +277,8 @@ func (l *Letter) wouldSkipStep() bool {
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event failed at a branch filter that has since been removed. l.Replaced does not show this
-// once the letter was moved to another step, so the letter's cause and destination are checked too.
+// hasLostFilter reports whether the event failed at a branch filter that has since been removed. l.Replaced alone would miss a dead letter
+// that was moved to another step, so the letter's cause and destination are checked too.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
@@ -307,8 +307,8 @@ func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error 
 	}
 }
 
-// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if addLate has changed
-// the letter.
+// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if the answers of late branches
+// were merged into the letter (see addLate).
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
@@ -335,8 +335,8 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven returns e prepared for a redrive: it counts the redrive, and drops the used late-answer link. If the letter failed for
-// a missing signing key, it also drops any context that is still unverified, since the operator chose to redrive without the key.
+// redriven prepares e for a redrive: it increments the redrive count, and drops the used late-answer link. If the letter failed because a
+// signing key was missing, the unverified context is dropped too, since the operator chose to go on without the key.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++

@@ -14,8 +14,8 @@ import (
 // ErrResume means that ReplayChoice.Resume does not fit the selected events. Nothing was sent.
 var ErrResume = errors.New("cannot resume, as the token or the selected events have changed: leave out --resume, and choose the rest by --since")
 
-// replayPosition is a place among the events of a replay: the number of events before it, and their checksum. Without the
-// checksum, a resumed replay would skip unsent events after older ones have expired.
+// replayPosition records how far a replay has come: the number of events so far, and their checksum. The checksum detects that some of
+// them have since expired. Resuming by the number alone would then skip events that were never sent.
 type replayPosition struct {
 	events int64
 	sum    uint32
@@ -58,7 +58,7 @@ func (k *replayCursor) skips(to *flow.Step, e *event.Event) (bool, error) {
 	return k.read.events <= k.start.events, nil
 }
 
-// checkEnd returns an error if the events have ended before the cursor's start.
+// checkEnd returns an error if the replay ran out of events before it reached the position to resume from.
 func (k *replayCursor) checkEnd() error {
 	if k.read.events < k.start.events {
 		return ErrResume

@@ -30,8 +30,8 @@ const (
 	// A dead letter log is checked ahead of schedule each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
-	// All dead letters together may take 1/lettersPart of the store. That space is divided among at least minSharers steps, and a
-	// step's share is never below DefaultDeadLetterBytes.
+	// All dead letters together may take 1/lettersPart of the store. The steps that have dead letters split that space, as if there were
+	// at least minSharers of them. A step always gets at least DefaultDeadLetterBytes.
 	lettersPart = 2
 	minSharers  = 4
 	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
@@ -43,8 +43,8 @@ const (
 	resumeBelow = 0.9
 )
 
-// Limits on how much kept.count reads. A sample is enough to estimate a log's size. The whole log is read before dead letters are
-// deleted for lack of space, or a step is paused.
+// Limits on how much of a dead letter log is read to measure it. A sample is enough for an estimate. The whole log is read before a step
+// is paused, or before dead letters are deleted for lack of space.
 var (
 	sample = sizes{records: 100_000, bytes: 64 << 20}
 	whole  = sizes{records: math.MaxInt64, bytes: math.MaxInt64}
@@ -223,8 +223,8 @@ func (k *kept) check(ctx context.Context, name string) error {
 	return k.store.carryHeld(ctx, log, uid)
 }
 
-// wouldPause reports whether the estimated size would pause the step or keep it paused, and so must be confirmed by reading the
-// log. It returns false for a paused step whose number of dead letters has not changed since the last read.
+// wouldPause reports whether the estimated size would pause the step or keep it paused. The caller then reads the log to confirm the size.
+// To avoid rereading an unchanged log, it returns false if a paused step has as many dead letters as at the last read.
 func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -258,8 +258,8 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size estimates a log's size in bytes, normally from the records that this process has seen. It reads a sample instead if those
-// records are too few and the log could be near its capacity ("room", in bytes).
+// size estimates a log's size in bytes from the records that this process has seen. If it has seen too few, and the log could be near its
+// capacity ("room", in bytes), size reads a sample of the log instead.
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)

@@ -177,9 +177,8 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome stores e's large data where a record of the given channel can refer to it. Data in memory or on local disk is uploaded,
-// and data of another namespace is copied. The last argument is an optional stored payload, which is reused if its content is
-// identical.
+// Rehome stores e's large data where a record of the given channel can refer to it. Data in memory or on local disk is uploaded, and data
+// of another namespace is copied. "same" is an optional stored payload, which is reused if its content is identical.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

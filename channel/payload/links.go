@@ -70,7 +70,7 @@ func (p *claimed) refer(ctx context.Context) (*link, error) {
 	return l, nil
 }
 
-// Refers reports whether e has a link, ours or a client's.
+// Refers reports whether e has a dataref attribute, whether Sidestep or a client set it.
 func Refers(e *event.Event) bool { return e.Get(dataref) != "" }
 
 // Handed describes what was sent to a step. Event is the original event, and Link is the link that replaced its payload, if any.

@@ -73,7 +73,7 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach makes the given payload, which was decoded from the record, read from the local copy that Adopt took over.
+// Attach redirects reads of the record's payload to the local copy that was passed to Adopt.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload
@@ -142,10 +142,10 @@ func (l *Local) Release() {
 	}
 }
 
-// spooled is an answer that is only in the spool.
+// spooled is the data of a step's answer that is only on the local disk, not in the payload store.
 type spooled struct{ file *disk.SpoolFile }
 
-// Spooled reports whether the data of e is only in the spool.
+// Spooled reports whether e's data is only on the local disk, not in the payload store.
 func Spooled(e *event.Event) bool {
 	_, is := e.Payload.(spooled)
 	return is

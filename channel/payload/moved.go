@@ -27,7 +27,8 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 	return renewClaim(ctx, room, flow.HeaderValue(rec, claimHeader), ownerOf(log))
 }
 
-// Reassign is like RenewRecord, but also re-signs the claim for another channel's log. rec must not enclose an answer.
+// Reassign is like RenewRecord, but also re-signs the claim for another channel's log. It does not support a record that carries a step's
+// answer as well as its input (see flow.Enclose).
 func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, rec *backend.Record) error {
 	claim, err := RenewRecord(ctx, room, from, rec)
 	if claim == nil {

@@ -75,8 +75,8 @@ func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	}
 }
 
-// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. The last two
-// arguments are the record's own payload and the record's identity.
+// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. "own" is the record's
+// payload, and "from" identifies the record.
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -103,8 +103,8 @@ func (p *Tracker) Owns(x event.Payload) bool {
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is like Claims.Rehome, but stores each payload only once per channel. The last argument is the record's own payload,
-// which the step may have echoed. On error Rehome returns e unchanged.
+// Rehome is like Claims.Rehome, but stores each payload only once per channel. It reuses the input record's payload (the last argument) if
+// the step answered with the same data. On error Rehome returns e unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

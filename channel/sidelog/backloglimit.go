@@ -69,7 +69,7 @@ func (l *BacklogLimits) Watch(ctx context.Context) {
 	}
 }
 
-// watchAll is called with l.running held, and releases it.
+// watchAll polls the backlogs until no channel has a limit or ctx ends. The caller must lock l.running, and watchAll unlocks it.
 func (l *BacklogLimits) watchAll(ctx context.Context) {
 	defer l.running.Unlock()
 	for failed := false; ; {

@@ -10,7 +10,7 @@ import (
 
 // An operator can have waiting events retried immediately, for example after their step has recovered:
 //
-//	Dispatcher.TryNow --> number of events in each side log --> Hurry of its runner --> so many are taken as due
+//	Dispatcher.TryNow --> count the events in each side log --> Hurry.Ask --> that many events are retried now
 //
 // Only the counted events are retried early. An event that fails again is stored behind them, and waits for its normal backoff.
 
@@ -47,7 +47,7 @@ func (h *Hurry) Left() bool {
 	return h.events > 0
 }
 
-// Takes reports whether rec should be retried now although it is not due. If so, one fewer event is left to hurry.
+// Takes reports whether rec should be retried now although it is not due. If so, it uses up one of the retries requested by Ask.
 func (h *Hurry) Takes(rec *backend.Delivery) bool {
 	if !h.Left() {
 		return false

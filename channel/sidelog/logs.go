@@ -63,7 +63,7 @@ func (s *Logs) Find() {
 	}
 }
 
-// Run polls for side logs until ctx ends, and passes their names to the callback. The flag is false if a broker did not respond.
+// Run polls for side logs until ctx ends, and passes their names to the callback. "all" is false if a broker did not respond.
 func (s *Logs) Run(ctx context.Context, logger *slog.Logger, found func(names []string, all bool)) {
 	for failed := false; ; {
 		names, err := s.List(ctx)
@@ -168,7 +168,8 @@ func (s *Logs) make(ctx context.Context, name string) error {
 // ErrBesideOlderRelease means that side logs are disabled because an older release, which would not read them, may be running.
 var ErrBesideOlderRelease = fmt.Errorf("no event waits in a side log for an hour after a rollback, as an older release may run beside this one: %w", errors.ErrUnsupported)
 
-// Takes returns nil if events can be stored in side logs with the given purpose. It fails in the same way as Supported.
+// Takes returns nil if events can be stored in side logs with the given purpose. It returns ErrBesideOlderRelease for a retry log that
+// Shut has disabled, and otherwise the result of Supported.
 func (s *Logs) Takes(purpose string) error {
 	if s.shut.Load() && strings.HasPrefix(purpose, retryPrefix) {
 		return ErrBesideOlderRelease

@@ -32,7 +32,7 @@ func Since(rec *backend.Delivery, e *event.Event) time.Time {
 	return since
 }
 
-// SinceHeader returns the header that passes Since on to the event's next record.
+// SinceHeader returns the header that preserves an event's first due time when the event is stored again.
 func SinceHeader(since time.Time) backend.Header {
 	return backend.Header{Name: sinceHeader, Value: strconv.FormatInt(since.UnixMilli(), 10)}
 }

@@ -20,9 +20,8 @@ const (
 	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds events that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
-	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Because of
-	// their prefix, all Sidestep releases exclude these logs from backlogs and quotas, but include them in a move to another
-	// backend.
+	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. They share the
+	// prefix of retained events, so every release leaves them out of backlogs and quotas, but moves them to a new backend.
 	History   = backend.RetainedPrefix + "history"
 	Lifecycle = backend.RetainedPrefix + "lifecycle"
 

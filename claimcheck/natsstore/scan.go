@@ -16,8 +16,7 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// scanAlone is how many messages a scan fetches one by one from the leader if its consumer stops early. The scan then tries a
-	// new consumer.
+	// If a scan's consumer stops early, the scan fetches scanAlone messages directly from the leader before it tries a new consumer.
 	scanAlone = 256
 )
 

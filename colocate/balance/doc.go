@@ -7,9 +7,9 @@
 //	   policy, zone  |   Done(Outcome: result, Report, bytes)
 //	   weights       '---------------------------------'
 //	                      in flight, queue and service time of each step (Report)
-//	                      round trip and rate of the way there      (link)
-//	                      failures: left out for a while            (outlier)
-//	                      503 at the door: left out for a moment    (saturated)
+//	                      network latency and bandwidth             (link)
+//	                      failures: ejected for a while             (outlier)
+//	                      busy (503): skipped for a moment          (saturated)
 //
 // A [Balancer] tracks all pods that this process uses. A [Set] is a group of pods that host the same steps. A pod's load
 // statistics are shared by its sets, but failures are counted per set, because one broken step says nothing about the others.

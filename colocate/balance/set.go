@@ -111,8 +111,8 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
-// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica that is allowed. If
-// "anyway" is true, it may pick an ejected replica.
+// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica for which allowed() returns
+// true. If "anyway" is true, it may pick an ejected replica.
 func (s *Set) PickAmong(key string, allowed func(replica string) bool, anyway bool) (Choice, bool) {
 	q := query{set: s, now: s.b.now(), allowed: allowed, panics: anyway}
 	return q.choose(s.state.Load().all.pick(Policy(s.b.policy.Load()), key, &q))

@@ -79,8 +79,8 @@ func (t *tier) leastRequest(q *query) *member {
 	return first
 }
 
-// leastOfAll returns the member with the least load for its weight, or m if m is idle. Without load reports, any call in flight
-// may delay the next call. The search starts at a random member, so that processes break ties differently.
+// leastOfAll returns m if it is idle, and otherwise the member with the least load for its weight. Without load reports, only an idle
+// member is known to have a free slot. The search starts at a random member, so that processes break ties differently.
 func (t *tier) leastOfAll(m *member, q *query) *member {
 	if m.own.Load() == 0 {
 		return m

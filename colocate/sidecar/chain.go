@@ -236,10 +236,10 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	return res, t
 }
 
-// send calls the step with the current event. It only waits for the result if the call has already begun, as happens when the
-// previous step's answer is streamed. If the step gets the data by reference, the returned link is the URL of the payload file.
+// send calls the step with the current event. If the call was started early, to stream the previous step's answer, send just waits for its
+// result. If the step gets the data by reference, the returned link is the URL of the payload file.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// c.traced advances the trace context. That is needed even if relay.Offer has begun the call, as it used a copy of the context.
+	// Advance the trace context even if the call was started early, because relay.Offer advanced only a copy of the context.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""

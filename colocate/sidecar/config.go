@@ -19,14 +19,15 @@ import (
 type Config struct {
 	// Pod identifies this pod: its UID, or else an id that is new with each process. Routing slips for other pods are refused.
 	Pod string
-	// Namespace is the pod's namespace. If empty, slips for any namespace are accepted.
+	// Namespace is the pod's namespace. If empty, routing slips for any namespace are accepted.
 	Namespace string
 	// Allow lists the ports of the steps that may be called. A routing slip that names any other port is refused.
 	Allow []Port
-	// Names maps step names to ports in Allow. A named step can also be called without a slip, at a path that begins with its
+	// Names maps step names to ports in Allow. A named step can also be called without a routing slip, at a path that begins with its
 	// name. This is how the steps of a Knative Service are called.
 	Names map[string]uint16
-	// Ready maps ports of Allow to paths that must answer a GET before the sidecar is ready. For an empty path, a connection suffices.
+	// Ready lists the steps' readiness probes, as an HTTP GET path for each port. An empty path means a TCP probe. The ports must be in
+	// Allow. The sidecar is ready only if all probes pass.
 	Ready map[uint16]string
 	// Certificate, if not nil, enables TLS. Plain HTTP is still served on the same port.
 	Certificate *tls.Certificate

@@ -103,9 +103,9 @@ func (s *Server) absent(ctx context.Context, c *chain) error {
 	return nil
 }
 
-// admit reserves a chain's initial memory and a slot at its first step. It returns false if the pod is busy. In two cases it
-// admits a chain without a slot: the request is allowed to wait for one, or the event is large, so that the slot would sit idle
-// during the upload.
+// admit reserves a chain's initial memory and a slot at its first step. It returns false if the pod is busy. If no slot is free, a request
+// that may wait (Limits.Wait) is admitted without one. A large event gives its slot back at once, because the slot would sit idle during
+// the upload.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// Keys loads the public keys that verify slips. Each file has one or more Ed25519 keys, as PEM blocks of type PUBLIC KEY.
+// Keys loads the public keys that verify routing slips. Each file has one or more Ed25519 keys, as PEM blocks of type PUBLIC KEY.
 type Keys struct {
 	// Files are the paths of the key files, which are read in order. At least one is required.
 	Files []string

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// links serves the payload files to steps that cannot open a file URL. It listens on loopback, and the files' names are random.
+// links serves payload files over HTTP, for steps that cannot open a file URL. It listens only on loopback, and file names are random.
 type links struct {
 	mu     sync.Mutex
 	base   string // the URL of the folder, once the server runs
@@ -19,7 +19,8 @@ type links struct {
 	served sync.WaitGroup
 }
 
-// serve returns the URL of the spool's folder. The server starts on first use, when the steps have taken their own ports.
+// serve returns the base URL of the payload files. The server starts only on first use, so that its random port cannot take the port of a
+// step that is still starting.
 func (l *links) serve(s *spool) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

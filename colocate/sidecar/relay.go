@@ -85,9 +85,8 @@ type marker struct {
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input once the step has returned the given reply. "from" is the chain's position before the call. If
-// this reply is the first to be streamed to a next step without a copy, the input is not freed: the chain may have to restart
-// there.
+// leaveEvent frees a step's input once the step has replied. "from" is the chain's position before the call. If the reply is streamed on
+// without a copy, the last complete input is kept instead, because the chain may have to restart from it.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
@@ -110,8 +109,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at the given position or,
-// if the event there was not kept, at the last event that was kept.
+// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at the given position. If the event
+// there was streamed without a copy, it resumes at the last event that the sidecar still has in full.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

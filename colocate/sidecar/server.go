@@ -30,7 +30,7 @@ const (
 	// The server accepts twice MaxChains connections, but at least minConns. The limit must exceed the number of chains, yet be
 	// low enough that connections alone cannot exhaust memory.
 	minConns = 512
-	// maxHeaderBytes fits a slip plus an event's attributes. Each connection has a buffer of this size.
+	// maxHeaderBytes is enough for a routing slip plus an event's attributes. Each connection has a buffer of this size.
 	maxHeaderBytes = event.HeaderRoom + wire.MaxSlipBytes
 )
 
@@ -208,7 +208,7 @@ func (s *Server) serve(ctx *fasthttp.RequestCtx) {
 	}
 }
 
-// stepsReady makes the checks of Config.Ready, for steps that Knative Serving does not probe. It judges a status as a kubelet does.
+// stepsReady runs the probes in Config.Ready, for steps that Knative Serving does not probe. As with a kubelet, a status below 400 passes.
 func (s *Server) stepsReady() error {
 	ctx, cancel := context.WithTimeout(s.base, headerTimeout)
 	defer cancel()

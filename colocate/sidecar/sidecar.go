@@ -58,7 +58,7 @@ type call struct {
 	links   string // the base of the step's links; "" if it gets files
 }
 
-// New returns a Sidecar that accepts no slips until Trust is called. The caller must Close it.
+// New returns a Sidecar that refuses all routing slips until Trust is called. The caller must Close it.
 func New(c Config) (*Sidecar, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (s *Sidecar) Close() {
 	s.spool.close()
 }
 
-// Trust replaces the keys that slips may be signed with.
+// Trust replaces the public keys that verify routing slips.
 func (s *Sidecar) Trust(keys []ed25519.PublicKey) error {
 	if err := s.verifier.Trust(keys); err != nil {
 		return err
@@ -109,10 +109,10 @@ func (s *Sidecar) Drain() { s.draining.Store(true) }
 // Chains returns the number of chains in flight.
 func (s *Sidecar) Chains() int { return int(s.chains.Load()) }
 
-// errPort refuses a slip with a port that is not in Config.Allow.
+// errPort means that a routing slip names a port that is not in Config.Allow.
 var errPort = errors.New("a port that is not allowed here")
 
-// prepare resolves a slip's steps to local targets. It is called once for each slip with a valid signature.
+// prepare resolves a routing slip's steps to local targets. It is called once for each slip with a valid signature.
 func (s *Sidecar) prepare(w *wire.Slip) (*slip, error) {
 	p := &slip{Slip: w, calls: make([]call, len(w.Steps))}
 	for i := range w.Steps {

@@ -8,7 +8,7 @@
 //
 //	POST /   event (ce-*, body)
 //	         sidestep-slip:   Slip, signed  ---> Verifier ---> the steps to run
-//	         sidestep-limits: Limits, not signed: they only ever lower
+//	         sidestep-limits: Limits, not signed: they can only restrict the slip
 //	         sidestep-keys:   Keys, for each step's Idempotency-Key
 //	     <----------------------- 102 now and then, while it runs
 //	     <----------------------- 200 sidestep-outcome: completed; ...

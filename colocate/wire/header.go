@@ -31,7 +31,7 @@ const (
 
 // Limits on parsed input.
 const (
-	// MaxSteps is the maximum number of steps in a slip.
+	// MaxSteps is the maximum number of steps in a routing slip.
 	MaxSteps = 64
 	// MaxSlipBytes bounds the slip header's value. Together with an event's attributes it must fit
 	// into an HTTP server's header limit.

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Limits restricts one request. It is not signed, because it cannot make a sidecar do more than the slip and the sidecar's own
-// configuration allow.
+// Limits restricts one request. It is not signed, because it cannot make a sidecar do more than the signed routing slip and the sidecar's
+// own configuration allow.
 type Limits struct {
 	// Start is the index of the first step to run.
 	Start int

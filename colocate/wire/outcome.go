@@ -48,7 +48,7 @@ const (
 	// its answer, or the copy that Slip.Entering asks for. The step may have run, but is not at fault. The next attempt should
 	// bypass the sidecar.
 	TooLarge
-	// NotMine means that the slip is invalid or is for another pod. No step was run.
+	// NotMine means that the routing slip is invalid or is for another pod. No step was run.
 	NotMine
 )
 
@@ -80,7 +80,7 @@ type Outcome struct {
 	// Entering is the length of the last step's encoded input, which precedes the final event's data in the body; 0 if absent.
 	Entering int
 
-	// Step is the slip index of the step at which a Spilled chain stopped. With Slip.Choose it is the number of steps that ran.
+	// Step is the index in Slip.Steps at which the chain stopped early. With Slip.Choose it is the number of steps that ran instead.
 	Step   int
 	Reason Reason
 	Seen   Seen

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Lifetime is how long a slip may be used after it was signed.
+// Lifetime is how long a routing slip stays valid after it was signed.
 const Lifetime = 5 * time.Minute
 
 // domain is prefixed to a slip before signing, so that the signature is not valid for any other kind of message.
@@ -25,7 +25,7 @@ type Key struct {
 	Chain string
 }
 
-// Signer signs slips and caches them, so that running a chain again on the same pod costs only a lookup.
+// Signer signs routing slips and caches them, so that running a chain again on the same pod costs only a lookup.
 type Signer struct {
 	key ed25519.PrivateKey
 	now func() time.Time

@@ -23,8 +23,8 @@ var (
 	ErrOtherPod = errors.New("slip is for another pod")
 )
 
-// Verifier checks slips for one pod. It caches valid slips, so that running a chain again costs only a lookup. T is the caller's
-// prepared form of a slip.
+// Verifier checks the routing slips for one pod. It caches valid slips, so that running a chain again costs only a lookup. T is the type
+// into which the caller converts a slip; see NewVerifier.
 type Verifier[T any] struct {
 	pod, namespace string
 	prepare        func(*Slip) (T, error)

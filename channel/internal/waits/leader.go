@@ -179,7 +179,8 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			// Only the leader gets records, unless the inbox is moving to another backend. Return this record to the broker.
+			// This process got a record although it is not the leader, so the inbox is moving to another backend. Leave the record for
+			// redelivery.
 			return nil, engine.ErrNotOurs
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())
@@ -207,8 +208,8 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
 			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// Running tasks wait for the records in j.unsorted, so add this record only after it has a task slot. Otherwise those
-			// tasks could hold the slots that it needs.
+			// Add the record to j.unsorted only once it has a task slot. Running tasks wait for the records in that set, so they could
+			// otherwise occupy every slot while waiting for a record that needs a slot itself.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -311,7 +312,8 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// The flow was removed, but write r anyway: it may mark parts as consumed, which a restored flow would otherwise join again.
+		// The flow was removed, but write r anyway, because it may mark parts as consumed. Without r, those parts would be joined a second
+		// time if the flow is restored.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)
@@ -343,7 +345,7 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	return &renewed, err
 }
 
-// memo returns the place in the payload store where the join remembers its finished waits, or nil if there is no store.
+// memo returns the payload store object in which the join remembers its finished waits, or nil if there is no store.
 func (j *term) memo(namespace string) join.Memo {
 	if j.co.Claims == nil {
 		return nil

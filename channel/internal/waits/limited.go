@@ -74,7 +74,7 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// stays means that the event waits in memory, not in the journal. Ordered events always stay, as the journal could reorder them.
+	// An event that "stays" waits in memory instead of in the journal. Ordered events must stay, as the journal could reorder them.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {

@@ -19,7 +19,7 @@ import (
 // two notes (small objects in the payload store):
 //
 //	step is called    202     first answer, or time is up    a day later
-//	      |------------+----------------+-------------------------|   wait note: where the wait is, and its terms
+//	      |------------+----------------+-------------------------|   wait note: the wait's step, deadline and choices
 //	                                    |-------------------------|   verdict: which answer counts
 //
 // A link with neither note is closed. Older links are an exception: stored format 3 wrote no wait note, and format 4 wrote none
@@ -168,7 +168,7 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a link permanently. The argument "late" is the link state that the waiting event carries, which may be incomplete.
+// end closes an answer link permanently, with the result v. "late" holds the link's details from the waiting event, and may be incomplete.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
@@ -180,8 +180,8 @@ func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver closes a link by storing n with a deadline in the past. The argument "written" is the key as spelled in the link. For a
-// link in the old format, n is kept longer, because such a link counts as open again once n is deleted.
+// putOver closes an answer link by storing n with a deadline in the past. "written" is the key's text in the link, whose letter case shows
+// the link's format. For the old format n is kept longer, because such a link would reopen once n is deleted.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -221,7 +221,7 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		// The step has not answered 202 yet. Store no verdict, so that a repeated call can reuse the link.
+		// The step has not answered 202 yet. Do not record the link as finished, so that a retry of the call can reuse it.
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver {
 			_ = links.deleteWait(ctx, key)
 			continue

@@ -150,7 +150,8 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
-	// Reuse an earlier attempt's wait. Even if the flow has changed since, an answer or a copy of the event may be stored there.
+	// Keep waiting at the step that an earlier attempt used, even if the flow has changed since. That step's journal may already hold an
+	// answer, or a copy of the event.
 	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
 		l.Wait = *earlier
 	}

@@ -15,7 +15,7 @@ import (
 // If the backend loses its data but the payload store does not, a link stays open although its run is gone. Searching for the run
 // scans all logs of a namespace, so cheaper checks come first:
 //
-//	the leader has the wait? --no--> the journal is as old as the promise? --no--> a log has the run? --no--> lost
+//	the leader has the wait? --no--> the journal predates the step's 202? --no--> a log has the run? --no--> lost
 //
 // The verdict "lost" is not persisted, so the link works again if the backend is restored. When in doubt the link stays open,
 // because the sender of a rejected answer might not try again.
@@ -67,7 +67,8 @@ func (all *journalAges) of(log string) *journalAge {
 	return all.byLog[log]
 }
 
-// checkRun returns errLinkLost if no log holds the run that waits on l, and ErrUnavailable if such a loss is likely but not certain.
+// checkRun checks that the run that waits on l still exists. It returns errLinkLost if no log holds the run, and ErrUnavailable if the run
+// is probably lost but that could not be confirmed.
 func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	browser, can := co.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {

@@ -40,14 +40,14 @@ type Recipient interface {
 // WakesAttribute counts how often a stored run has been woken. Duplicates of a run have the same count, and only one of them is kept.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns a detour that stores a run of workflow s as part p, to wait for answers or events. If some have already
-// arrived, the run continues without being stored. Set mustStore to store it even then.
+// ToMailbox returns the engine.Detour that parks a run of workflow s in its mailbox, as part p. If an answer or event is already in the
+// mailbox, the run continues without being stored, unless mustStore is set.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the key of the leased mailbox, and the run that was woken from it. The run is nil unless its state is fully
-// stored, and so could be rebuilt after a crash.
+// FromMailbox returns the key of the leased mailbox, and the run that was woken from it. The run is returned only if it and its signals
+// are all durable, so that it would wake in the same state after a crash. Otherwise the run is nil.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken

@@ -40,7 +40,7 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// Keep only events that are meant for a specific run. The others (uncorrelated events) are recognized by a short deadline.
+		// Keep only correlated events, which are meant for a specific run. They are recognized by their longer deadline.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
 		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // add signalTTL, as the run may have failed after the event came
 		switch {

@@ -206,8 +206,8 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	return n, errors.Join(err, failed)
 }
 
-// releaseRun gives an empty answer to each waiting call of the workflow run in a mailbox. A run that only listens gets one empty
-// event instead. Such a run must be selected by its ID, because it may be listening for a cancellation.
+// releaseRun unblocks the workflow run in a mailbox, by sending an empty answer to each of its waiting calls. A run that waits only for
+// events gets one empty event instead, but only if the operator named it (byID), because the awaited event may mean "cancel".
 func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
 	recs, err := s.term.PartHeaders(ctx, mailbox)
 	for _, r := range slices.Backward(recs) {
@@ -239,8 +239,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count returns how many waits at a step are for a late answer, for a join, and for a limit. A Parallel's join is stored at its
-// first branch. At that branch, waits for a late answer are therefore also counted in unjoined.
+// Count returns how many waits at a step are for a late answer, for a join, and for a limit. At a Parallel's first branch, late answers
+// share a journal with the join, so they are counted in unjoined instead of in unanswered.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

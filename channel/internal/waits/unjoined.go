@@ -46,8 +46,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne queues each answer in w separately for the reply destination of step s. None goes back to a caller or an outer
-// flow, which are instead answered by the branches that are still running.
+// sendOneByOne queues each answer in w separately for the reply destination of step s. These answers do not go to a waiting caller or an
+// outer flow, because the branches that are still running will answer there.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {

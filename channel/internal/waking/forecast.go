@@ -25,7 +25,7 @@ type habits struct {
 	settled time.Time // the time of the last forecast from this node that needed no timer
 }
 
-// The choices counted for a step: the event either continues at once, or does not.
+// The outcomes that are counted for a step: its answer goes on at once (goesOn), or is delayed or missing (staysBehind).
 const (
 	goesOn = iota
 	staysBehind
@@ -70,7 +70,7 @@ const (
 	after
 )
 
-// forecast predicts which sleepers an event will call, and when. Waker.mu must be held.
+// forecast predicts which scale-to-zero servers an event will call, and when. Waker.mu must be held.
 type forecast struct {
 	view  *flow.View
 	now   time.Time
@@ -83,7 +83,7 @@ type expected struct {
 	in time.Duration
 }
 
-// from follows an event from n to the end of its flow, and on through the flows that it returns to.
+// from predicts an event's calls from n to the end of its flow, and then in the outer flows that called this flow.
 func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns flow.Returns) {
 	for at := (arrival{in, 1}); ; p = after {
 		if at, _ = f.walk(n, p, at); at.share < MinShare {
@@ -106,7 +106,7 @@ func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns fl
 	}
 }
 
-// leave takes the predicted end of n's branch, and predicts the end of the enclosing node, n.outer.
+// leave predicts when the event leaves the enclosing node n.outer, given when n's branch ends.
 func (f *forecast) leave(n *node, at arrival) arrival {
 	switch outer := n.outer; {
 	case outer.repeats:

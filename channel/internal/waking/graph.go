@@ -31,14 +31,14 @@ type node struct {
 	open   bool // the node's duration is unpredictable
 	wait   time.Duration
 
-	// These fields are as in workflow.Stage. An event continues to all next nodes, or to just one if "chooses" is set.
+	// These fields mirror workflow.Stage. An event continues to every node in "next", or to just one of them if "chooses" is set.
 	inner, next                       []*node
 	joins, detached, repeats, chooses bool
 	outer                             *node
 	branch                            int
 }
 
-// graph holds the flows that have a step that can sleep.
+// graph holds the flows in which some step can scale to zero.
 type graph struct {
 	view     *flow.View
 	nodes    map[key]*node
@@ -96,7 +96,7 @@ func (b *builder) callsSleeper(s *flow.Step) bool {
 	return b.sleeperAt(s, s.Subscriber) != nil || s.Reply != nil && b.sleeperAt(s, &s.Reply.Target) != nil
 }
 
-// sleeperAt returns the sleeper behind a target of s, or nil if the target never sleeps or is in another namespace.
+// sleeperAt returns the server behind a target of s, or nil if the target never scales to zero or is in another namespace.
 func (b *builder) sleeperAt(s *flow.Step, t *egress.Target) *sleeper {
 	if t == nil || t.Wake == "" && len(b.scales) == 0 {
 		return nil
@@ -136,7 +136,7 @@ func definitionOf(s *flow.Step) string {
 	return s.Workflow.Definition
 }
 
-// serverOf returns the target that gets the events of s: its subscriber, or a Knative Service that stands in for it.
+// serverOf returns the target that gets the events of s: its subscriber, or a Knative Service that runs a copy of the subscriber.
 func (b *builder) serverOf(s *flow.Step) *egress.Target {
 	if !s.Can(flow.RunInPod) {
 		return s.Subscriber
@@ -186,7 +186,7 @@ func (b *builder) link(n *node) {
 	}
 }
 
-// after returns the nodes that get the answer of s. The hops within a flow use HTTP if an EventPolicy must be checked.
+// after returns the nodes that get the answer of s. That includes a next step that is reached over HTTP for an EventPolicy check.
 func (b *builder) after(s *flow.Step) (next []*node) {
 	switch {
 	case s.Part.Filter:
@@ -236,7 +236,7 @@ func (b *builder) addWorkflow(whole *node) {
 	for _, stage := range stages {
 		to := w.Targets[stage.Target]
 		to.Target.URL = cmp.Or(to.Target.URL, stage.Origin)
-		// The root stage has a zero StageID, so only the leg (inWorkflow) distinguishes its key from the step's key.
+		// Put inWorkflow into the key. The root stage has a zero StageID, so its key would otherwise equal the step's key.
 		n := b.add(s, key{s.UID, inWorkflow, stage.StageID}, &to.Target)
 		n.byURL, n.queued = stage.Origin != "" || slices.Contains(w.Unrepeatable, stage.Target), n.queued || stage.Limited
 		n.open, n.wait, n.chooses, n.branch = stage.Open, stage.Wait, len(stage.Next) > 1, stage.Branch
@@ -270,7 +270,7 @@ func sleepsAt(s *flow.Step, path string) key {
 	return key{s.UID, inWorkflow, workflow.StageID{Path: path}}
 }
 
-// prune removes the nodes that are not connected with a sleeper, so that their calls cost nothing.
+// prune removes the nodes that are not connected to a scale-to-zero server, so that their calls need no forecast.
 func (b *builder) prune() {
 	neighbours, kept := map[*node][]*node{}, map[*node]bool{nil: true}
 	var todo []*node

@@ -37,7 +37,7 @@ type Counts struct {
 	Namespace, Host string
 	// Unused counts the wake-ups after which this process did not call the server.
 	Wakings, Failed, Unused, ColdStarts int64
-	// Waited is the sum of the cold starts.
+	// Waited is the total time that calls spent waiting for cold starts.
 	Waited time.Duration
 }
 
@@ -73,7 +73,7 @@ func (s *samples) least() time.Duration {
 	return slices.Min(*s)
 }
 
-// lead returns how long before an event the sleeper is woken. All estimates err on the early side.
+// lead returns how far ahead of an event the server should be woken. It errs on the side of waking too early.
 func (s *sleeper) lead() time.Duration {
 	if len(s.starts) == 0 {
 		return usualStart + margin
@@ -88,9 +88,10 @@ func (s *sleeper) isStarting(now time.Time) bool {
 	return s.waking || now.Sub(s.asked) < max(idleAfter, s.lead())
 }
 
-// readyIn returns the least time until the sleeper can take a call. The result may be negative.
+// readyIn returns an optimistic estimate of the time until the server can take a call. The result may be negative.
 func (s *sleeper) readyIn(now time.Time) time.Duration {
-	// A start is measured until the pod is listed as ready. Counting all of that time would wake the later steps too late.
+	// Startup times are measured until the pod is listed as ready, but the pod may take calls sooner. Subtract that lag, or the later
+	// steps would be woken too late.
 	start := s.starts.least() - readinessLag
 	switch {
 	case !s.atZero():

@@ -51,7 +51,8 @@ func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *
 	return v
 }
 
-// look wakes the sleepers that are due, and sets the timer for the rest. It always forecasts again, as steps may have been paused.
+// look wakes the servers that must start now, and sets the timer for the rest. It makes a new forecast each time, because steps may have
+// been paused.
 func (v *Visit) look() {
 	f, g := v.w.newForecast(), v.w.graph.Load()
 	if n := g.nodes[v.key]; n != nil {
@@ -108,7 +109,7 @@ func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (col
 	return coldStart
 }
 
-// Outlive keeps the visit's timer running after End. It is for a run that has called a flow, and waits in the log for the answer.
+// Outlive lets the Visit go on waking servers after End. Use it when a run is stored while it waits for a called flow's answer.
 func (v *Visit) Outlive() {
 	v.w.mu.Lock()
 	defer v.w.mu.Unlock()

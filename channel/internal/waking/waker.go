@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	// tick is how long one forecast serves all events that pass a node. A call that is queued at a limit is polled twice per tick.
+	// tick is how long a node's forecast is reused for further events. A call that waits for a limit is polled twice per tick.
 	tick = 100 * time.Millisecond
 	// headStart delays a wake-up request. After quick steps the event itself arrives within this time, and no wake-up is needed.
 	headStart = 25 * time.Millisecond
 	// wakeTimeout limits a wake-up request. It is long because a GET waits for the server to start.
 	wakeTimeout = 5 * time.Minute
-	// maxOutliving limits, per namespace, the timers kept for runs that wait in the log for another flow.
+	// maxOutliving limits, per namespace, how many Visits may keep their timers after End. See Visit.Outlive.
 	maxOutliving = 1024
 )
 
@@ -60,7 +60,7 @@ func New(deps Deps) *Waker {
 	return w
 }
 
-// Stop cancels the wakings in flight, and waits for them.
+// Stop cancels the wake-up requests in flight, and waits for them to return.
 func (w *Waker) Stop() {
 	w.mu.Lock()
 	for _, cancel := range w.cancels {
@@ -110,7 +110,7 @@ func (w *Waker) Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, ca
 	return nil
 }
 
-// Knows reports whether runs of the definition at s must be reported with TaskCalls and Chose. w may be nil.
+// Knows reports whether the Waker tracks this definition of workflow s. Only then must runs call TaskCalls and Chose. w may be nil.
 func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	if w == nil {
 		return false
@@ -124,7 +124,7 @@ func (w *Waker) TaskCalls(s *flow.Step, stage workflow.StageID, e *event.Event, 
 	return w.visit(key{s.UID, inWorkflow, stage}, e, again, called)
 }
 
-// Chose learns from a decision of a workflow: see workflow.Run.Chose.
+// Chose records which branch a run took, to improve later forecasts. See workflow.Run.Chose.
 func (w *Waker) Chose(s *flow.Step, stage workflow.StageID, choice int) {
 	if n := w.graph.Load().nodes[key{s.UID, inWorkflow, stage}]; n != nil {
 		w.mu.Lock()
@@ -133,7 +133,8 @@ func (w *Waker) Chose(s *flow.Step, stage workflow.StageID, choice int) {
 	}
 }
 
-// Delayed implements engine.Waker. It keeps no timer, so it works after a restart, and wakes nothing for a cancelled run.
+// Delayed implements engine.Waker. Instead of setting a timer, it returns when the engine should call it again. A timer would be lost in a
+// restart, and would fire even for a cancelled run.
 func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration {
 	g := w.graph.Load()
 	whole := g.nodes[key{uid: s.UID}]
@@ -165,8 +166,8 @@ func (w *Waker) newForecast() *forecast {
 	return &forecast{view: w.Tables.Current(), now: time.Now(), left: maxNodes, calls: map[*sleeper]expected{}}
 }
 
-// wakeDue wakes the sleepers that are due, given the forecast's age, and deletes them from the map. It returns the time until the
-// next sleeper is due.
+// wakeDue wakes the servers that must start now, and deletes them from the map. age is the time since the map's calls were predicted. The
+// result is the time until the next server must be woken.
 func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next time.Duration) {
 	for s, call := range calls {
 		if due := call.in - s.lead() - age; due <= 0 {
@@ -224,8 +225,9 @@ func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 	return true
 }
 
-// giveWay cancels the wake-up of a server that is about to be called. Otherwise the autoscaler would count two requests and start
-// more pods. It does not cancel a wake-up of several revisions, or a GET in flight, which measures the startup. w.mu must be held.
+// giveWay cancels the wake-up of a server that is about to be called, because the autoscaler would count two requests and start more pods.
+// Two kinds of wake-up continue: one for several revisions, and a GET already in flight, which measures the startup time. w.mu must be
+// held.
 func (w *Waker) giveWay(s *sleeper) {
 	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
 		cancel()

@@ -27,7 +27,7 @@ import (
 //	           +-- output ------------------------> the step's answer
 //	           +-- fault -------------------------> a dead letter, unless the workflow has raised it
 //	           '-- no call is under way, and the run sleeps, waits for a server, or has done enough work to be stored:
-//	                 it becomes the event at hand (flow.StoredRunType), which waits or is stored like any other,
+//	                 it is serialized into an event (flow.StoredRunType), which waits or is stored like any other,
 //	                 or waits for answers and events in its mailbox (waits.go)
 
 // Types of the events that a workflow answers with.

@@ -23,9 +23,8 @@ const (
 	// of runs.
 	breadthRow = 255
 
-	// Runs at the smallest recursion depth seen are exempt from MaxBreadth, but only if that depth is less than
-	// alwaysCountedDepth. Otherwise runs that sleep before they start others could multiply again whenever a restart or an
-	// eviction resets the counts.
+	// The shallowest runs seen so far are exempt from MaxBreadth, unless their depth is alwaysCountedDepth or more. A restart or an
+	// eviction resets the counts, and makes deep runs look like the shallowest. Without this limit they could then multiply again.
 	alwaysCountedDepth = 16
 	// At most 2*breadthGeneration run families are tracked. Beyond that, the namespace with the most families loses the older
 	// half of them.

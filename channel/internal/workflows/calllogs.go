@@ -158,7 +158,8 @@ func (cl *CallLogs) trimOne(ctx context.Context, s *flow.Step) (err error) {
 	return nil
 }
 
-// isSettled reports whether a record was acked. If unsure, as during a backend move, it returns false, which at worst repeats calls.
+// isSettled reports whether a record was acked. It returns false if it cannot tell, as during a move to another backend. That is the safe
+// answer: at worst, some calls are repeated.
 func (cl *CallLogs) isSettled(ctx context.Context, in engine.Input) (bool, error) {
 	own := in.Record.Position()
 	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, calllog.Before(own)) {

@@ -379,7 +379,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	// On a retry, stop here if the store is still down. Going on would store the event once more.
+	// If the call was postponed before, first check that the payload store is back. Otherwise each retry would publish the event again.
 	if !c.putOffSince.IsZero() && !c.noteWait(ctx) {
 		return
 	}

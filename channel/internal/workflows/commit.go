@@ -21,7 +21,7 @@ import (
 
 // The run's tape (the inputs needed to replay it) is written to the call log before any effect starts or any result is returned:
 //
-//	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> mark --> the record is settled
+//	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> end marker --> ack the record
 //
 // recovery.go replays the tape after a crash.
 
@@ -216,8 +216,8 @@ func later(a, b time.Time) time.Time {
 const (
 	// staleFor is how many checkpoint intervals a large run may keep using an outdated configuration before it must be stored.
 	staleFor = 30
-	// maxPassing is how many later runs may start before a run must be stored. The limit exists because, on Kafka, the run's
-	// unacked record would eventually block the log.
+	// A run is checkpointed once maxPassing newer runs have started. That lets its record be acked: on Kafka, an old unacked record would
+	// eventually block the log.
 	maxPassing = 2000
 	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20

@@ -63,8 +63,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause lets other runs use the CPU. It charges this run's memory to the budget first, because any number of runs can be paused.
-// It returns once the run's share of the budget has space, or when ctx ends.
+// pause yields the CPU to other runs. It first charges this run's memory to the budget, because nothing else limits the memory of paused
+// runs. It returns once the budget allows the run to grow, or when ctx ends.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -128,7 +128,7 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	return false
 }
 
-// The purposes for which a workflow computes. Each has its own crash count. The comments say what happens after MaxCrashes.
+// The kinds of CPU work that a workflow does. Crashes are counted per kind. Each line says what happens after MaxCrashes.
 const (
 	toRun  = "run"  // dead-letters the event, or the run with its signals
 	toWake = "wake" // dead-letters the run as it was before waking

@@ -11,12 +11,12 @@ import (
 
 // This file schedules CPU time fairly among workflow runs.
 //
-//	namespace a --+-- workflow 1: w1 w2 w3    The next turn goes to the namespace that has had the least time, there to the
-//	              '-- workflow 2: w4          workflow that has had the least, and there to the run that came first.
+//	namespace a --+-- workflow 1: w1 w2 w3    The next turn goes to the namespace that has used the least CPU time, then to its
+//	              '-- workflow 2: w4          workflow that has used the least, then to the run that has waited longest.
 //	namespace b ----- workflow 3: w5
 //
 // The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so being idle earns no credit. Most long computations
-// yield periodically. So that the others cannot block small workflows, there are two spare slots: one is reserved for a workflow
+// yield periodically. Two spare slots keep those that do not yield from blocking small workflows: one is reserved for a workflow
 // with no running turn, and one for a namespace with no running turn.
 //
 // The queue has no goroutine of its own: ending a turn starts the next ones.
@@ -51,7 +51,8 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	// floor is the highest CPU usage that any child had at the start of a turn. An idle child's usage is raised to this value.
+	// floor is the highest CPU usage that any child had at the start of a turn. A child that was idle has its usage raised to this value,
+	// so that it cannot save up CPU time.
 	floor time.Duration
 	crowd int // number of children at which the idle ones are pruned
 }

@@ -20,7 +20,7 @@ import (
 //
 // Normal work writes nothing. Work that a crashed process may have been running is a suspect, and each of its computations does this:
 //
-//	write "one more death" --> compute --> take that back
+//	raise the crash count --> compute --> lower it again
 //	'------------------ no other run computes ---------'
 //
 // The count is kept in a note (a small object in the payload store). Only a crash during the suspect's own computation raises it,
@@ -59,8 +59,8 @@ const (
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// After a crash, the first Window records of each log are suspected of causing it. Any record that arrives within
-	// suspectPeriod is suspected too, because lost acks can put already finished records ahead of the culprit.
+	// After a crash, the first few records of each log (suspectOrigin.Window) are suspected of causing it. So are all records that arrive
+	// within suspectPeriod, because finished records whose acks were lost may be redelivered ahead of the culprit.
 	suspectPeriod = 5 * time.Second
 	// maxAlone limits how many computations get the CPU to themselves. It applies only to suspected runs with no recorded crash.
 	maxAlone = 64
@@ -246,8 +246,8 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying sets whether the run is replaying its call log. Replayed computations are not numbered, because each crash can
-// leave more of them to replay. If they were, the run would seem to have got past the computation that crashed.
+// setReplaying sets whether the run is replaying its call log. Computations are numbered to detect when the run gets past the one that
+// crashed. Replayed computations are left out of this numbering: each crash can add more, which would look like progress.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()

@@ -39,7 +39,7 @@ type DryRun struct {
 	activation *activation
 }
 
-// NewDryRun starts a run of the workflow of c, whose definition is p. The error is a *workflow.Error.
+// NewDryRun starts a simulated run of channel c's workflow, with the definition p. Any error is a *workflow.Error.
 func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.Message, clock func() time.Time) (*DryRun, error) {
 	run, err := p.Start(id, input)
 	if err != nil {
@@ -175,7 +175,7 @@ func (*dryServer) End(*egress.Result)    {}
 // Call implements egress.Caller.
 func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duration) (*egress.Response, egress.Result) {
 	switch {
-	// This size limit identifies a request to an authorization server. One response fits both OIDC discovery and a token request.
+	// Only requests to an authorization server have this size limit. The same response serves for OIDC discovery and for a token.
 	case c.MaxAnswer == maxAuthorityAnswer:
 		issuer, _, _ := strings.Cut(c.URL.String(), "/.well-known/")
 		body, _ := json.Marshal(map[string]string{"issuer": issuer, "token_endpoint": issuer + "/token", "access_token": "test-token"})

@@ -52,9 +52,9 @@ func (w *activation) keepsInput() bool {
 	return workflow.KeepsInput(w.definition)
 }
 
-// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. It returns false if
-// the run must wait for space. A run that may already have made calls skips the reservation, because waiting moves a run to a new
-// record, which loses the saved results of its calls.
+// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. It returns false if the run
+// must wait for space. A run that may already have made calls never waits: it would be stored in a new record, and could then no longer
+// find the logged results of those calls.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -96,8 +96,8 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 		return taken.file, nil
 	}
 	store := w.files()
-	// Wait for quota, except in two cases: the run may already have started, or its input is uncompressed and comes from a
-	// calling flow. That flow may occupy the quota until this run answers.
+	// Wait for free quota, unless the run may already have started. Do not wait for an uncompressed input from a calling flow either: that
+	// flow may occupy the quota until this run answers, so waiting could deadlock.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -153,7 +153,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 		// Keep the cancellation from deleting the files that the stored run lists, because that list is out of date.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
-	// The run owns its input even after a crash, because the call log records every use of the input.
+	// Allow the input to be deleted even after a redelivery. That is safe, because the call log records every use of the input.
 	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
 		w.Chain().OwnsInput = true
 	}

@@ -110,8 +110,8 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Only failed or abandoned calls get their output here. A successful answer is already in the call log. To keep
-			// tapeStep from logging it again, recordAnswer adds it afterwards.
+			// Record the output only for a failed or abandoned call. A successful answer is already in the call log, and tapeStep would
+			// write it there a second time. recordAnswer adds such an answer to the history later.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
@@ -186,7 +186,8 @@ func (w *activation) recordRecovery(step workflow.Step) {
 	}
 }
 
-// recordLoss logs and records an expression error that made a competing branch lose. Failed calls are recorded by recordCall.
+// recordLoss logs an expression error that took a branch out of a competing fork, and adds it to the history. Branches that lose because
+// of a failed call are recorded by recordCall.
 func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	if !fault.OfExpression() {
 		return

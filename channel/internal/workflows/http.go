@@ -81,7 +81,7 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 // send sends r unchanged, and sets c.result and c.outcome. mask hides secrets in the content type of an answer stored as a file.
 func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *workflow.Mask) {
 	var link []event.Attribute
-	// Send the URL for a late answer as a header. Requests without a key only fetch an OpenAPI document, and do not get it.
+	// Send the late-answer URL in a header. Skip requests without an Idempotency-Key, which only fetch an OpenAPI document.
 	if c.link.Text != "" && key != "" {
 		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
 	}
@@ -113,12 +113,12 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	}
 	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
 	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
-	// Apply the call's rate or concurrency limit. Requests without a key fetch a token or an OpenAPI document, and are exempt.
+	// Apply the call's rate or concurrency limit. Token and OpenAPI document requests, which have no Idempotency-Key, are exempt.
 	if c.permit != nil && options.IdempotencyKey != "" {
 		defer c.boundSlotWait(ctx, &options.Request)()
 	}
 	intent := c.intent
-	// A request without a key only fetches a token or an OpenAPI document, so it needs no guard against being repeated.
+	// A request without an Idempotency-Key only fetches a token or an OpenAPI document, so it is always safe to repeat.
 	if options.IdempotencyKey == "" {
 		intent = nil
 	}

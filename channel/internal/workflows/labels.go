@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// labelledBytes limits the memory of an input that is decoded for its labels alone, outside the budget.
+// labelledBytes limits the memory for decoding an input just to compute its labels. That memory is not charged to the budget.
 const labelledBytes = 16 << 20
 
 // CanLabel implements recording.Labeller.
@@ -19,7 +19,7 @@ func (*Runtime) CanLabel(s *flow.Step, e *event.Event) bool {
 	return e.Type != flow.StoredRunType && e.Size() <= workflow.MaxData && !s.Channel.KeepsInput && workflow.MayHaveLabels(s.Workflow.Definition)
 }
 
-// Label implements recording.Labeller. It gives up on any error and on heavy work, because the run's start sets the labels again.
+// Label implements recording.Labeller. It gives up on errors and expensive expressions, as the labels are set again when the run starts.
 func (rt *Runtime) Label(ctx context.Context, s *flow.Step, e *event.Event, set func(name, value string)) {
 	data := e.Data
 	if e.Payload != nil {

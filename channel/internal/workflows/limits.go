@@ -97,7 +97,8 @@ func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	return stale
 }
 
-// enqueue releases the permits of all calls except the given ones. If "busy" is set, calls without a permit wait for one in memory.
+// enqueue releases the permits of calls that are no longer wanted. If the run stays in memory ("busy"), enqueue also puts the calls that
+// lack a permit into their limiters' queues.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {

@@ -113,9 +113,8 @@ type tokenFetch struct {
 	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch returns the request for the named token. It reuses a request that is in flight, and a finished request whose token is
-// still fresh and differs from the refused token. Otherwise it creates a request and sets isNew, and the caller must then send
-// it.
+// fetch returns the request for the named token. It reuses a request that is in flight. It also reuses a finished request, unless its
+// token is due for renewal or was just refused. Otherwise it creates a request and sets isNew, and the caller must send it.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -58,7 +58,7 @@ func (t runTask) Release() {
 
 func (m *runMemory) Release() { m.fit(0) }
 
-// expect reserves memory for decoding the given text, which can grow a hundredfold, and reports whether it reserved any. The next
+// expect reserves memory for the decoded form of text, which can be a hundred times larger, and reports whether it reserved any. The next
 // call to m.fit replaces this estimate with the real size.
 func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
 	if len(text) <= shortText {

@@ -143,7 +143,7 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			// Clear Event to free its memory, and Key so that Runs does not look up the deadlines of the run's late answers.
+			// Clear r.Event to free its memory. Clear r.Key to skip the lookup of the run's late-answer deadlines.
 			r.Event, r.Key = nil, ""
 			return true
 		},

@@ -46,7 +46,7 @@ func (w *activation) migrate() engine.Outcome {
 	return engine.Outcome{}
 }
 
-// tapedMove is a migration in the call log.
+// tapedMove is the call log entry that records a run's migration.
 type tapedMove struct {
 	workflow.Move
 	Sealed string `json:"sealed"` // the new definition, signed

@@ -204,8 +204,8 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check fails a stored run whose workflow was replaced by an ordinary step s, because s must not see the run's data. It returns
-// Undecided for any other event, including another channel's run that reaches s as a dead letter.
+// Check fails a stored run if its workflow has been replaced by the ordinary step s, which must not see the run's data. It returns
+// Undecided for all other events. That includes another channel's failed run, which s may get as a dead letter sink.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}

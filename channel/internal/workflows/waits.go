@@ -77,8 +77,8 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	// Backdate the start of the wait, unless the deadline has already passed. Backdating would delay an overdue part, because the
-	// journal grants such a part extra time of up to Deadline - Since.
+	// Backdate the start of the wait, unless the deadline has already passed. The journal gives an overdue part a grace period of up to
+	// the length of its wait, so an earlier start would wake the run later.
 	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}

@@ -175,9 +175,8 @@ func (l *Log) isInStep() bool {
 	return false
 }
 
-// MayHaveMissed reports whether another process may have finished a run without this process noticing. That can happen if this
-// process was frozen or disconnected until the run's end marker expired. The argument is the earliest time the work could have
-// started.
+// MayHaveMissed reports whether this process may have missed that a run finished elsewhere. That happens if the process was frozen or
+// disconnected until the run's end marker expired. "since" is the earliest time at which the caller's work could have started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

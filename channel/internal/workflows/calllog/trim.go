@@ -19,7 +19,7 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// maxIdleMarks is the most markers that a log may hold and still count as idle. The first run after a pause must reread them all.
+	// A log with more than maxIdleMarks end markers does not count as idle, because the first run after a pause must reread them all.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.
@@ -30,7 +30,7 @@ const (
 	// maxMarks limits the end markers in one log. Above it, markers are dropped after Linger even if they would normally be kept
 	// longer.
 	maxMarks = 200_000
-	// sharedMarks is like maxMarks for all workflows combined. budget.Usage adds a reserve for small namespaces.
+	// sharedMarks limits the end markers of all workflows combined. Small namespaces get an extra reserve (see budget.Usage).
 	sharedMarks = 1_000_000
 )
 
@@ -55,8 +55,8 @@ func ShareMarks(logs []*Log) {
 	}
 }
 
-// Trim acks the records that are no longer needed. Call it only while this process consumes the workflow's records. Nothing
-// expires until Trim has run regularly for Linger, so a pause or outage cannot expire a marker before its record is redelivered.
+// Trim acks the call log records that are no longer needed. Call it only while this process consumes the workflow's events. After a pause
+// or outage, Trim expires nothing for the duration Linger, so that redelivered runs still find their end markers.
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
 	var idle, expires bool

@@ -71,8 +71,8 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 // maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
-// ForHistory lists the files that may be erased together with a finished run, and counts the rest. Unlike Owned, it also lists
-// files with signed URLs. passedOn, which may be nil, is an output that another flow may still need, so it is not listed.
+// ForHistory lists the files that may be erased together with a finished run, and counts the rest. Unlike Owned, it includes files with
+// signed URLs. It leaves out the run's output (passedOn, which may be nil), because another flow may still need it.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {

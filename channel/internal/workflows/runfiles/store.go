@@ -188,7 +188,8 @@ func (s Store) fileOf(p event.Payload, contentType string) (*workflow.File, erro
 	return f, s.setClaim(f, claim)
 }
 
-// setClaim stores the signed claim in f. It includes the owner, because a removed workflow's runs move to a different channel.
+// setClaim stores the signed claim in f, along with the channel that owns it. The channel cannot be inferred later, because a removed
+// workflow's runs move to a different channel.
 func (s Store) setClaim(f *workflow.File, claim claimcheck.Claim) error {
 	header, err := s.Claims.Room().Header(claim)
 	if err == nil {
@@ -214,7 +215,7 @@ func Lost(why error) *workflow.Error {
 	return &workflow.Error{Type: workflow.ErrorType("runtime"), Status: 500, Title: "Data lost", Detail: fmt.Sprintf("%.400v", why)}
 }
 
-// Payload returns the data of a file. See payload.Claims.Claimed for the meaning of lent.
+// Payload returns the data of a file. If lent is true, the run keeps owning the data, and an event that carries it never deletes it.
 func (s Store) Payload(f *workflow.File, lent bool) (event.Payload, error) {
 	claim, err := s.claimOf(f)
 	if err != nil {

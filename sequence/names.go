@@ -96,7 +96,7 @@ type Part struct {
 	Parallel, Filter bool
 }
 
-// PartOf returns which part of a flow a Subscription is, by the names that Knative gives it and its channel.
+// PartOf returns a Subscription's position in its Sequence or Parallel, judging by the names of the Subscription and its channel.
 func PartOf(channel, subscription string) Part {
 	at := strings.LastIndexByte(subscription, '-') + 1
 	number, err := strconv.Atoi(subscription[at:])

@@ -103,8 +103,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename switches all subscriptions to the UIDs in c. The last argument is the log that c was read from. Pass nil if another
-// process has taken over our consumer groups; the subscriptions then get new UIDs.
+// rename replaces the UIDs of all subscriptions with the UIDs in the state copy c, which was read from the given state log. If another
+// process has taken over our consumer groups, pass an empty copy and a nil log: the subscriptions then get new UIDs.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state

@@ -17,10 +17,9 @@ import (
 // successor keeps a copy of the state on the default external broker. If the process starts without a state file, successor looks
 // there for a copy to take over:
 //
-//	start without a state file --find--> a copy with our channels, whose process has ended: go on from it
-//	                              '----> none: begin with new names
-//	run: the state was saved, or the broker has lost the copy or may soon --> write the copy
-//	     another process reads our state log, as it went on while we were away --> go on beside it, with new names
+//   - If an exited process left a copy that shares a channel with ours, we adopt that copy. Otherwise our subscriptions get new UIDs.
+//   - The copy is rewritten whenever the state is saved, or the broker has lost the copy or may soon expire it.
+//   - If another process took over our state log while we were away, we keep running alongside it, with new subscription UIDs.
 type successor struct {
 	reconciler *reconciler // reconciler.mu guards the state
 	brokers    *brokers
@@ -45,8 +44,8 @@ type stateLogRef struct {
 const (
 	// deadReaderTimeout is longer than a broker takes to detect that the reader of an ordered log is dead.
 	deadReaderTimeout = 15 * time.Second
-	// twinWait is how long a process waits to lead its state log before it assumes, without proof, that another process leads it.
-	// A process that runs on a clone of this data folder leaves no proof, because it writes under the same name.
+	// twinWait is how long a process waits to lead its state log before it assumes that another process is the leader. Normally the name
+	// in the newest state copy reveals such a leader, but a process that runs on a clone of our data folder has our name.
 	twinWait = 5 * time.Minute
 	// leaderPoll is how often a process checks whether it leads the state log.
 	leaderPoll = 250 * time.Millisecond
@@ -241,7 +240,8 @@ func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	return writer != "" && writer != s.process(), err
 }
 
-// yield gives up the state log to its current leader, and continues with new UIDs.
+// yield leaves the state log, and the consumer groups listed in it, to the process that now leads that log. This process continues with
+// new subscription UIDs.
 func (s *successor) yield(ctx context.Context) error {
 	defer s.leave()
 	if s.reconciler.stateLog(s.home) == "" {

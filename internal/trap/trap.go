@@ -48,7 +48,8 @@ func Has(s *flow.Step, k Kind) bool {
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
 	case ChoiceLost:
-		// Only a step that answers later can make a choice. A JobSink (IDPerLink) answers later too, but never with a choice.
+		// Only a step that answers through a callback URL can make a choice, such as an approval. A JobSink, recognized by IDPerLink, uses
+		// a callback URL too, but never makes a choice.
 		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink {
 			return false
 		}

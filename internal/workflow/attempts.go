@@ -31,14 +31,15 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// tapedAttempts is the operand of opAttempts. A refresh has no opcode of its own, so that older releases can replay the tape.
+// tapedAttempts is how a call's retry state is recorded for replay, after the opcode opAttempts. Run.Refresh is recorded as a flag here,
+// because older releases could not replay a new opcode.
 type tapedAttempts struct {
 	Attempts
 	Refresh bool `json:"refresh,omitempty"`
 }
 
-// Refresh reports whether e contains a timestamp that is over a second old. If so, the next Advance recomputes e. e must not be
-// in flight. A call that a server may have seen is never refreshed, because it keeps its idempotency key.
+// Refresh reports whether the next Advance will rebuild the call e, because e contains a timestamp that is over a second old. A call that
+// a server may have seen is never rebuilt, since it would reuse its idempotency key. e must not be in flight.
 func (r *Run) Refresh(e *Effect) bool {
 	f := e.frame
 	f.stale = f.Dated != 0 && r.now.Sub(f.Dated.time()) > time.Second && f.Attempts == nil && !f.Unsure

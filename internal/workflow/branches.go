@@ -29,9 +29,9 @@ func (c *compiler) forTask(n node) (t forTask) {
 	return t
 }
 
-// branchesOf must be called before compiling tasks that run concurrently, and the returned function afterwards. With "durability:
-// start", that function rejects any unrepeatable task among them: the run must be saved around such a task, which is impossible
-// while other calls are in flight.
+// branchesOf checks tasks that run concurrently. Call it before compiling them, and call the returned function afterwards. With
+// "durability: start", that function rejects any unrepeatable task among them. The run must be saved before and after such a task, which
+// is impossible while other calls are in flight.
 func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {

@@ -49,7 +49,7 @@ func (c *catchTraps) warn(try tryTask, format string, args ...any) {
 	c.program.CatchTraps = append(c.program.CatchTraps, try.place)
 }
 
-// meets reports whether cond holds for fault. It returns false if cond cannot be evaluated.
+// meets reports whether a "when" / "exceptWhen" condition accepts the given error. It returns false if the evaluation fails.
 func (c *catchTraps) meets(t *task, try tryTask, cond condition, fault *Error) bool {
 	at := &activation{Run: c.trial, task: t, frame: c.trial.state.Root, scope: scope{}.with(try.as, fault.data())}
 	is := func(e *expression, want bool) bool {

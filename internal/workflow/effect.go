@@ -19,8 +19,8 @@ type Effect struct {
 	Guarded bool
 	// Once is set if the effect must not be repeated.
 	Once bool
-	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. OnceWins is set if Once was
-	// declared on a more deeply nested task than Retries, and so overrides Retries.
+	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. If the call is also marked as
+	// unrepeatable (Once), the innermost of the two settings applies. OnceWins is set if that setting is Once.
 	Retries  *Retries
 	OnceWins bool
 	// AnswersWithin is how long the server has to answer through a callback URL (see Run.Promise). If 0, it gets no such URL.
@@ -120,8 +120,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
-		// In a competing fork, a branch whose call fails leaves the race to the other branches. Calls that are answered by
-		// callback are exempt: they may take days anyway, so a brief outage should not decide the race.
+		// In a competing fork, a branch whose call fails drops out, and the other branches race on. Calls that are answered by callback
+		// are exempt: they may take days anyway, so a brief outage should not decide the race.
 		e.hasRival = at.scope.competes && at.task.answersWithin == 0
 		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {

@@ -100,7 +100,8 @@ func SecretError(format string, args ...any) *Error {
 	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
 }
 
-// These are error titles. Error.formerly identifies errors by title, since that survives storage and calls between workflows.
+// These are the titles of errors that had another type in earlier releases. Error.formerly recognizes these errors by title, because a
+// title survives being stored or passed between workflows.
 const (
 	notConfigured = "Not configured"
 	noToken       = "No token"

@@ -315,7 +315,7 @@ func (at *activation) lookUp(name string) any {
 	return nil // the compiler rejects all other names
 }
 
-// data returns the moment as expressions see it.
+// data returns the time m as the object that workflow expressions see.
 func (m moment) data() any {
 	return map[string]any{
 		"iso8601": m.time().Format(time.RFC3339Nano),

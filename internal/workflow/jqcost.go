@@ -325,7 +325,8 @@ func assigning(data, paths any) (c cost, err error) {
 		}
 		last = path
 	}
-	// Cap the estimate at one copy of all the data. If the paths alternate between containers, each container was counted repeatedly.
+	// Cap the estimate at one copy of all the data. The loop above overestimates if the paths alternate between lists or objects, because
+	// it counts another copy at each switch.
 	if len(all) > 1 && copies.bytes > MaxData {
 		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
 			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}

@@ -66,7 +66,8 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	// Compile a second, optimized variant if there is anything to optimize. An expression that never uses the meter is cheap.
+	// Compile a second, optimized variant if there is anything to optimize. Skip this if the rewritten expression never calls the meter,
+	// because it then has no expensive operation.
 	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
@@ -369,9 +370,9 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns jq code that goes in front of an assignment and charges for its cost. Both arguments are jq code: the first
-// lists the target paths, and the second counts how many of them get each value. The caller must pipe each assigned value through
-// the snippet "placed".
+// assignment returns jq code that goes in front of an assignment and counts its cost. Both arguments are jq code: the first lists the
+// target paths, and the second gives the number of paths that each value is assigned to. The caller must pipe each assigned value through
+// the jq code in the variable "placed", which counts the copies of that value.
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }

@@ -151,7 +151,8 @@ func (s *search) find() []int {
 	if err != nil { // s.next wraps the pattern in a group, which can exceed regexp's nesting limit
 		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
 	}
-	// Charge for the worst case, in which every regexp instruction runs for every character, at 1/8 step each plus group copies.
+	// Count the worst case, in which every regexp instruction runs for every character. Each instruction costs 1/8 of a step, plus the
+	// cost of copying the capture groups.
 	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
 	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // search short text as a string, which is much faster than a metered reader
 	if isShort {

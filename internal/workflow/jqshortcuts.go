@@ -203,10 +203,12 @@ func sourceOf(q *gojq.Query) string {
 	return ""
 }
 
-// candidateList caches the candidates of an IN call. They depend on one variable, whose value at the time is kept in source.
+// candidateList caches the values that a call of jq's IN searches. They are computed from a single variable, and the cache is valid while
+// that variable has the value in the field "source".
 type candidateList struct{ source, candidates any }
 
-// listed returns the cached candidates of the IN call with this number. It returns nil if none are cached for this source value.
+// listed returns the cached values that the IN call with this number searches. It returns nil if there are none, or if they were computed
+// from data other than the given source.
 func (m *meter) listed(number, source any) any {
 	if last := m.lookups.lists[number]; identical(last.source, source) {
 		return last.candidates

@@ -64,8 +64,9 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	root.label(r.program.labels, r.state.Root.Raw, set)
 }
 
-// label evaluates labels, even if the callback is nil, so that a run takes the same steps with and without history. A label must
-// never fail a run, so it is skipped if its expression fails or does not return a string, number or boolean.
+// label evaluates the labels and passes each to the callback. It evaluates them even if the callback is nil, so that a run does the same
+// work with and without run history. A label must never fail a run, so it is skipped if its expression fails or does not return a string,
+// number or boolean.
 func (at *activation) label(labels []label, of *value, set func(name, value string)) {
 	for _, l := range labels {
 		made, exceeded := at.meter.made, at.meter.exceeded

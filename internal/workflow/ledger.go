@@ -129,7 +129,8 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	own.addOwn(data)
 	oldOwn.addOwn(before)
 	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
-	// Count only one new byte per existing item, because the modified copy nearly always replaces the original in memory.
+	// Count each existing item as only one byte of growth. The modified copy nearly always replaces the original, so these items rarely
+	// make the run larger.
 	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)

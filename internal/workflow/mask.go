@@ -22,7 +22,8 @@ type Mask struct {
 // secretForm is one way to write a secret.
 type secretForm struct {
 	text string
-	// unescaped lists the strings to search for in the unescaped response. Only the secret's original form has this list.
+	// unescaped lists the strings to search for after the response's URL and HTML escapes have been decoded. It is set only if text is the
+	// secret itself, and not an escaped variant.
 	unescaped []string
 }
 

@@ -126,7 +126,7 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter adds to the run's memory count the given number of bytes, which an expression's result may keep alive.
+// enter adds to the run's memory count the bytes that an expression's result may keep alive.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }

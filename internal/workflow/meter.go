@@ -120,9 +120,9 @@ func (m *meter) checkLimits() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice yields the CPU at the end of a time slice. If the run's steps have been about a hundred times too slow for several
-// seconds, as when each step hashes a huge key, endSlice aborts the run instead. It first measures the speed of some ordinary
-// steps, to rule out an overloaded machine.
+// endSlice yields the CPU at the end of a time slice. It aborts the run instead if jq instructions have been about a hundred times too
+// slow for several seconds, as when each one hashes a huge key. Before aborting, it times some ordinary instructions, to rule out an
+// overloaded machine.
 func (m *meter) endSlice() {
 	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
 	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {

@@ -94,7 +94,7 @@ func (p *Program) RenamedPaths(to *Program, how Move) map[string]string {
 	return paths
 }
 
-// forMove returns a copy of f and its children without their effects, which belong to the former definition.
+// forMove returns a copy of f and its children for a migration. It omits pending effects, which were built from the old definition.
 func (f *frame) forMove() *frame {
 	c := *f
 	c.Children, c.effect, c.clock, c.Unsure = slices.Clone(f.Children), nil, nil, f.Unsure || f.effect != nil

@@ -79,7 +79,7 @@ func (r *resolution) setClient(l login, fields map[string]string) error {
 	if _, err := parseURL(fields["authority"]); err != nil { // do not return err: it quotes the value, which may be a misplaced secret
 		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
 	}
-	// Strip the discovery path, because the workflow language's reference writes it as part of the authority.
+	// Strip the OIDC discovery path (/.well-known/...), because the workflow language's documentation includes it in "authority".
 	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath)
 	r.client = &client{authority: strings.TrimSuffix(authority, "/"), fields: fields}
 	if isDocument && (l.kind == "oidc" || fields["endpoints.token"] == "") {

@@ -42,7 +42,8 @@ type Program struct {
 	EnvTraps []Place
 	// Slips locates other values that are valid but probably mistakes. Each Name holds the reason and a fix.
 	Slips []Place
-	// IfUnrepeatable holds further CatchTraps, keyed by target. Each applies only if its target's calls must not be repeated.
+	// IfUnrepeatable holds warnings about catches that retry a call, keyed by the call's target. A warning applies only if its target
+	// turns out to be unrepeatable, which the definition alone does not show.
 	IfUnrepeatable map[string]Place
 
 	root       *task

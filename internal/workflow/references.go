@@ -78,8 +78,8 @@ func KeepsInput(text string) bool {
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
 
-// keep validates n, a KeepKey metadata entry, and reports whether it is present. form is the related "output" or "read" field,
-// which must not ask for the raw data at the same time.
+// keep validates the metadata entry n (see KeepKey), and reports whether it asks for data to be passed by reference. The second argument
+// is the related "output" or "read" field, which must not ask for the raw data at the same time.
 func (c *compiler) keep(n, form node) bool {
 	if n.oneOf("reference") != "" && form.data == "raw" {
 		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)

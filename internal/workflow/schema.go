@@ -47,7 +47,8 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 		return nil, references.err
 	}
 	var size schemaSize
-	// If a $ref points outside $defs and definitions, any value may be a subschema. So measure again, with enums and examples.
+	// If a $ref points outside "$defs" and "definitions", any value may be a subschema. So measure again, this time also counting the
+	// values under "enum" and "examples".
 	if size.add(document, "", "", 0); size.strays > 0 {
 		size = schemaSize{all: true}
 		size.add(document, "", "", 0)

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// slip records a warning about n, unless the warning is "".
+// slip records a warning that the field n is valid but probably a mistake. It does nothing if the warning is "".
 func (n node) slip(warning string) {
 	if p, at := n.c.program, n.place(shorten(warning)); warning != "" && len(p.Slips) < maxProblems && !slices.Contains(p.Slips, at) {
 		p.Slips = append(p.Slips, at)
@@ -19,7 +19,7 @@ var (
 	fileExtension  = regexp.MustCompile(`(?i)^\.(csv|docx?|gif|gz|jpe?g|json|mp[34]|pdf|png|svg|tar\.gz|txt|xlsx?|xml|ya?ml)$`)
 )
 
-// checkBraces warns of a fixed text that was probably meant as an expression.
+// checkBraces warns about a string literal that looks like a jq expression without its ${ }.
 func (c *compiler) checkBraces(n node, text string) {
 	const longest = 200
 	if c.lines == nil || len(text) > longest {

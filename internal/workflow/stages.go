@@ -25,7 +25,7 @@ type Stage struct {
 	Branch int
 }
 
-// StageID identifies a task, or its "if". Path tells apart the calls of one function.
+// StageID identifies a task, or its "if". A task inside a reusable function has a different Path for each call of that function.
 type StageID struct {
 	Path, Pointer string
 	If            bool

@@ -55,7 +55,8 @@ type frame struct {
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
-	// UsualNames maps each name that a listen task waits for to its normalized form. An event with either name ends the wait.
+	// UsualNames handles correlation values that are non-canonical numbers, such as 7.0 for 7. It maps the key that a listen task waits
+	// for to the key for the canonical number. An event with either key ends the wait.
 	UsualNames map[string]string `json:"usualNames,omitempty"`
 
 	// Caught is the error that a try task's catch is handling.
@@ -167,7 +168,8 @@ type saved struct {
 const (
 	plainFormat   = 1
 	escapedFormat = 2
-	// foldedFormat extends escapedFormat by storing repeated parts as null. It is only used for runs too large for older releases.
+	// foldedFormat is like escapedFormat, but stores shared data only once, and null for each further occurrence. It is used only for runs
+	// that are too large for older releases anyway.
 	foldedFormat = 3
 	// filesFormat is foldedFormat for a run with files. It has its own number because older releases would lose the files.
 	filesFormat = 4

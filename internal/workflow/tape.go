@@ -39,7 +39,7 @@ type clockReading struct {
 	now  moment
 }
 
-// timers are the times in a frame that may change between two calls of Advance.
+// timers holds a task's deadlines and its paused timeout. They are recorded because they may change between two calls of Advance.
 type timers struct{ deadline, left, promise moment }
 
 func (f *frame) timers() timers {

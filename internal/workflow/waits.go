@@ -148,7 +148,8 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail discards buffered answers and events that have expired or exceed the limits. Each stays until a task has seen it.
+// dropMail discards buffered answers and events that have expired or exceed the buffer's limits. It keeps any that have not been made
+// visible to tasks yet.
 func (r *Run) dropMail() {
 	count, size := 0, 0
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {

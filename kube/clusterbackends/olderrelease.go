@@ -54,7 +54,8 @@ func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	return true
 }
 
-// TakesPlain returns an error if this process requires TLS to the store. An older release's store does not support TLS.
+// TakesPlain returns nil if this process accepts a connection to the store without TLS. A rollback needs that, because an older release's
+// store does not support TLS.
 func (s *Store) TakesPlain() error {
 	if s.mayBePlain() {
 		return nil

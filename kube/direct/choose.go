@@ -50,7 +50,7 @@ func (p *peer) Lost() {
 	}
 }
 
-// choose returns the server for an event, nil if the step has to be called by its URL.
+// choose returns the pod or activator to send an event to, or nil if the step has to be called by its URL.
 func (t table) choose(host string, e *event.Event) egress.Server {
 	paths := t[host]
 	for i := range paths {

@@ -101,7 +101,8 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 	routes, barred = make(map[string][]route), make(map[string]error)
 	for _, in := range ingresses {
 		if in.barred != nil {
-			// A barred KIngress has no parsed rules. It is named after its Knative Service, so derive the host from the name.
+			// This KIngress must not be bypassed, so it has no parsed rules to take the host from. Derive the host from its name, which is
+			// also the name of its Knative Service.
 			if host := in.name + "." + in.namespace + ".svc." + domain; hosts[host] {
 				barred[host] = in.barred
 			}

@@ -37,7 +37,8 @@ func (p *peers) group(ctx context.Context, name string, addresses []string, podN
 	for _, address := range addresses {
 		s := p.at(ctx, address)
 		ip, _, _ := net.SplitHostPort(address)
-		// The ID includes the group, so that an activator does not show the calls of other namespaces.
+		// An activator is shared between namespaces. Give it a separate ID in each group, so that the load shown for it does not include
+		// the calls of other namespaces.
 		pods = append(pods, servers.Pod{ID: name + " " + address, Name: cmp.Or(podNames[ip], address), Address: address, Probe: s})
 		all, used[address] = append(all, s), true
 	}

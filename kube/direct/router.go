@@ -67,7 +67,7 @@ func New(domain string, logger *slog.Logger) *Router {
 	return r
 }
 
-// View returns the view that the Router keeps its servers in. The rest of the dispatcher should use it too.
+// View returns the registry of servers and their load that the Router uses. The rest of the dispatcher should share it.
 func (r *Router) View() *servers.View { return r.view }
 
 // Choose implements egress.Config.Direct: it picks the server that gets e.

@@ -13,16 +13,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// wakeAnnotation is read from the KIngress too, because a workflow's "call: http" has no annotations of its own.
+// wakeAnnotation can turn off waking a Knative Service ahead of its events. It is also read from the KIngress, because a workflow's "call:
+// http" has only a URL, and no annotations of its own.
 const wakeAnnotation = "sidestep.dev/wake"
 
-// traffic lists the revisions that are worth waking for a set of hosts.
+// traffic lists the revisions that get enough of the hosts' traffic to be worth scaling up from zero ahead of an event.
 type traffic struct {
 	hosts, revisions []string
 	noWake           bool
 }
 
-// trafficOf reads any KIngress, even if its hosts must be called through the gateway. It skips the routes for tag headers.
+// trafficOf returns the revisions to wake for each rule of a KIngress, whether or not its gateway may be bypassed. It skips routes that
+// match on a header, which serve traffic tags.
 func trafficOf(u *unstructured.Unstructured) (all []traffic) {
 	var s spec
 	if text, err := json.Marshal(u.Object["spec"]); err != nil || json.Unmarshal(text, &s) != nil {
@@ -80,8 +82,9 @@ func (r *Router) scales(o *objects) map[string]channel.Scale {
 	return all
 }
 
-// activators returns an activator for each of the revisions, or none if events for the host go through the gateway. All
-// dispatchers pick the same activator, because the autoscaler would add up the first requests of two activators.
+// activators returns the activator through which to wake each of the revisions, or nil if the host's events go through the gateway. All
+// dispatchers pick the same activator. Otherwise the autoscaler would add up the first request that each activator reports, and
+// overestimate the load.
 func (r *Router) activators(host string, revisions []string) (all []egress.Activator) {
 	t := r.table.Load()
 	if t == nil {

@@ -29,7 +29,7 @@ type StandIns struct {
 	Steps map[string]KnativeStep
 }
 
-// KnativeStep describes a step's stand-in. Fields that do not apply are empty.
+// KnativeStep says whether a step runs in a stand-in (a Knative Service that runs several steps in one pod), and if not, why.
 type KnativeStep struct {
 	StandIn string // the host of the stand-in that is used
 	Unused  string // why its stand-in is not used
@@ -141,7 +141,7 @@ func (f *standInFinder) find(called map[string]bool) *StandIns {
 	return out
 }
 
-// use adds a stand-in to m, and returns its host.
+// use adds the stand-in with the given KIngress to m, as a pod that runs the given steps. It returns the stand-in's host.
 func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) string {
 	host, uid := f.hosts(in.namespace, in.name)[0], standin.PodUID(in.namespace, in.name, in.claims)
 	p := colocate.Pod{ID: uid, UID: uid, Namespace: in.namespace, Sidecar: "http://" + host, OnDemand: true, StandIn: true, Ports: make(map[string]uint16)}
@@ -153,7 +153,7 @@ func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) 
 	return host
 }
 
-// apart returns why a Knative Service can neither have a stand-in nor be one.
+// apart returns the reason why a Knative Service must not be colocated, either as a step or as a stand-in. It returns nil if it may be.
 func (f *standInFinder) apart(in *ingress) error {
 	switch {
 	case in.optedOut:
@@ -164,7 +164,8 @@ func (f *standInFinder) apart(in *ingress) error {
 	return in.barred
 }
 
-// check returns why a stand-in must not be used. claimed counts the stand-ins of each Knative Service.
+// check returns the reason why a stand-in must not be used, or nil. The map holds, for each Knative Service, the number of stand-ins that
+// claim to replace it.
 func (f *standInFinder) check(in *ingress, steps []standin.Step, claimed map[string]int) error {
 	for _, s := range steps {
 		key := in.namespace + "/" + s.Service

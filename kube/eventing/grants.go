@@ -11,9 +11,9 @@ import (
 
 const notGranted = "SecretNotGranted"
 
-// checkGrants records in the ReferencesResolved condition whether the workflow may read its Secrets. A missing grant does not
-// block the definition, because a run may catch the error. Secrets cannot be watched, so checkGrants schedules another check by
-// returning errUnresolved, even if all are granted.
+// checkGrants records in the ReferencesResolved condition whether the workflow may read its Secrets. The definition is applied even
+// without access, because a run may catch the error. Secrets cannot be watched, so checkGrants returns errUnresolved even if access is
+// granted, which schedules the next check.
 func (w *workflow) checkGrants(ctx context.Context) error {
 	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
 	if len(names) == 0 || w.Grants == nil {

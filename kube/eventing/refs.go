@@ -51,7 +51,8 @@ type Refs struct {
 	kinds   map[schema.GroupVersionKind]schema.GroupResource
 }
 
-// refusalTTL is how long a kind counts as forbidden after its watch was last refused. Informers retry within a minute.
+// refusalTTL is how long a kind counts as forbidden after the API server last refused to watch it. Informers retry within a minute, so a
+// kind that is still forbidden is refused again before this time is up.
 const refusalTTL = 2 * time.Minute
 
 // keepVersion is a cache transform that keeps only the fields that Refs uses.

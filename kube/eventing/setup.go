@@ -109,7 +109,8 @@ func (r *Triggers) SetupWithManager(m ctrl.Manager) error {
 		Complete(r)
 }
 
-// begin returns a controller builder for a kind whose objects own channels. The callback named "all" lists those objects.
+// begin returns a controller builder for a kind whose objects own channels. The callback lists all objects of that kind, which are
+// requeued when Knative's feature flags change.
 func (r *Shared) begin(
 	m ctrl.Manager, name string, kind client.Object, all func(context.Context) []ctrlreconcile.Request,
 ) *ctrl.Builder {

@@ -24,7 +24,8 @@ import (
 
 // Names of the Kubernetes objects that the Keeper maintains. The Secrets are in Sidestep's namespace, and are installed empty.
 const (
-	// SlipSecret holds the keys that sign routing slips; see ring.Slips. Dispatchers mount its ring.Current entry.
+	// SlipSecret holds the keys that sign routing slips, the lists of steps that dispatchers send to sidecars; see ring.Slips. Dispatchers
+	// mount its ring.Current entry.
 	SlipSecret = "sidestep-slip-key"
 	// CertificateSecret has the certificate of the webhook.
 	CertificateSecret = "sidestep-injector-tls"

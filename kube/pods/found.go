@@ -42,7 +42,7 @@ const (
 	routeLabel    = "serving.knative.dev/route"
 )
 
-// podKind is the kind of the endpoints of a Service with a selector.
+// podKind is the targetRef.kind of an endpoint that is a pod.
 const podKind = "Pod"
 
 // sliceController is the managed-by label value of the EndpointSlices that Kubernetes creates for a Service's selector.

@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
-// directAnnotation is "false" on a Service whose pods Sidestep must not choose.
+// directAnnotation is "false" on a Service that must be called by its URL, and never directly at one of its pods.
 const directAnnotation = "sidestep.dev/direct"
 
-// findServers records the pods behind each port of each Service, or why its URL must be called.
+// findServers records the pods behind each port of each Service. If the pods must not be called directly, it records why instead.
 func (f *finder) findServers(o Objects) {
 	pods, slicesOf := make(map[string]*corev1.Pod), make(map[string][]*discoveryv1.EndpointSlice, len(o.Slices))
 	for _, p := range o.Pods {

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// notifyDropped reports as dropped the events that are deleted with a channel's log, so that their callers and answer links stop
-// waiting. A failure does not block the deletion, because deleting may be the only way to free a full payload store.
+// notifyDropped announces that the events in a deleted channel's log are dropped, so that senders and callback URLs stop waiting for
+// answers. A failure does not block the deletion, because deleting may be the only way to free a full payload store.
 func (w *work) notifyDropped(ctx context.Context) {
 	if w.settings.dropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
 		return // nobody to notify: the events were moved and not dropped, or nobody waits for them

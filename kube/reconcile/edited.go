@@ -100,8 +100,8 @@ func (r *Reconciler) endEdit(flow types.NamespacedName) {
 	delete(r.edits, flow)
 }
 
-// disagreement describes how the objects of a Sequence still differ from its spec, or returns "".
-// flow is the prefix of its channels' names.
+// disagreement names the first Subscription or channel that does not match the Sequence's spec yet, or returns "" if all match. The string
+// argument is the common prefix of the Sequence's channel names.
 func (w *work) disagreement(ctx context.Context, flow string) (string, error) {
 	namespace := w.c.Namespace
 	owner, _ := sequence.OwnerOf(w.c.Name)

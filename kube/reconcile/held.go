@@ -31,7 +31,7 @@ import (
 //	shop/greet-0, subscription greet-0  --removed-->  shop/removed-<hash>  --the subscription is back--> to it
 //	                                                                       --resumed--> to the step
 //	                                                                       --deleted, or too old--> dropped
-//
+
 // moveTime bounds how long one reconciliation moves events.
 const moveTime = adminTimeout / 2
 
@@ -182,7 +182,8 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	s := watch.Current(w.c, p).DeepCopy()
 	s.UID = types.UID(p.GroupName())
 
-	// Replace an invalid subscriber with a placeholder. Otherwise it would get no consumer group to keep its events in.
+	// Replace an invalid subscriber with a placeholder. An invalid subscriber gets no consumer group, and the events need a group to wait
+	// in.
 	if watch.CheckSubscriber(c, s) != nil {
 		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}
 	}

@@ -186,13 +186,13 @@ func (w *work) wantPlace(to *want) {
 // While a log has only one consumer group, dispatchers may delete a payload right after delivery ("early"). Every dispatcher must
 // stop doing so before a second group is created. status.earlyDeletion tracks this:
 //
-//	"" --one subscription, ready--> Allowed --another is to be made--> Ending --all know--> ""
+//	"" --one subscription, ready--> Allowed --a second group is needed--> Ending --all dispatchers have stopped--> ""
 
 // alone reports whether a log has exactly one group, and that group is active.
 func alone(ps []v1alpha1.Position) bool { return len(ps) == 1 && ps[0].State == v1alpha1.Active }
 
-// endEarlyDeletion tells dispatchers to stop deleting payloads right after delivery, once the log no longer has just one active
-// consumer group. It reports whether it changed the status.
+// endEarlyDeletion tells dispatchers to stop deleting payloads right after delivery, unless the log still has a single consumer group and
+// that group is active. It reports whether it changed the status.
 func (w *work) endEarlyDeletion() (changed bool) {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyAllowed || alone(w.c.Status.Positions) {
 		return false

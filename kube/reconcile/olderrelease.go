@@ -32,7 +32,8 @@ func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (
 	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
 		return false, err
 	}
-	// Check that no dispatcher is still old. The latest rollout may be unfinished, or may only have restarted the older release.
+	// Check that no dispatcher runs the older release, which is recognized by its lack of support for early steps. The latest rollout may
+	// be unfinished, or may only have restarted the older release.
 	if all, err := s.allKnowEarlySteps(ctx); !all {
 		return false, err
 	}

@@ -33,8 +33,8 @@ func (w *work) mayPartition() error {
 // grow adds partitions if the spec asks for more than the log has, and ignores any other change to the count. The CRD rejects
 // such changes, but two successive edits can get past that check. The status changes in two steps:
 //
-//	place.growing: 12     the logs are made, with all groups that there are
-//	place.partitions: 12  records go there
+//	place.growing: 12     the new partitions are created, each with all existing consumer groups
+//	place.partitions: 12  dispatchers start publishing to the new partitions
 func (w *work) grow(ctx context.Context) error {
 	p := w.c.Status.Place
 	if p == nil || p.Growing == 0 && w.c.Spec.Partitions <= max(p.Partitions, 1) || w.description().Ordered {

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// A step is paused by an annotation on the channel at its position, so the annotation must move when the Sequence is edited. By
-// then Knative may have deleted that channel. The controller therefore records the pauses on the first channel beforehand. It
-// moves them while dispatchers still pause the whole flow for the edit (see holdEdit), so that a paused step gets no call in between.
+// A step is paused by an annotation on its channel. Editing a Sequence can give a step another channel, so the annotation must follow the
+// step. By then Knative may have deleted the old channel, so the controller lists the paused steps on the first channel in advance. It
+// moves the annotations while the whole flow is still paused for the edit (see holdEdit), so that a paused step gets no call in between.
 
 // pausesAnnotation holds a pauseRecord as JSON, while a step of the Sequence is paused.
 const pausesAnnotation = "sidestep.dev/paused-steps"
@@ -37,7 +37,7 @@ func (r pauseRecord) annotation() string {
 	return string(text)
 }
 
-// recordPauses updates the pauseRecord of w.c's Sequence, unless the Sequence is being edited.
+// recordPauses saves the list of a Sequence's paused steps on its first channel, unless the Sequence is being edited.
 func (w *work) recordPauses(ctx context.Context) error {
 	first, err := w.stepChannel(ctx, 0)
 	if first == nil || first.Annotations[pausesAnnotation]+w.c.Annotations[adminapi.PausedAnnotation] == "" {
@@ -50,7 +50,8 @@ func (w *work) recordPauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// movePauses moves the recorded pauses to the new numbers of their steps. It updates the record last, so it can be repeated.
+// movePauses moves the pause annotations to the channels that the paused steps have after an edit of the Sequence. It updates the saved
+// list of paused steps last, so it is safe to retry after a failure.
 func (w *work) movePauses(ctx context.Context) error {
 	var was pauseRecord
 	first, err := w.stepChannel(ctx, 0)
@@ -84,11 +85,12 @@ func (w *work) movePauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// maxPausedSteps limits the steps in a pauseRecord, as users can overwrite it. The engine does not match the steps of longer
-// flows either.
+// maxPausedSteps limits the steps in a pauseRecord, which comes from an annotation that users can overwrite. The engine has the same limit
+// when it matches the old steps of an edited flow to the new steps.
 const maxPausedSteps = 128
 
-// readPauses follows the replies from the first step of w.c's Sequence to its last. The record is nil if a step is missing.
+// readPauses returns the steps of w.c's Sequence and which of them are paused, or nil if a step is missing. It finds the steps by
+// following their reply addresses, starting at the first channel.
 func (w *work) readPauses(ctx context.Context) (_ *pauseRecord, editing bool, _ error) {
 	var r pauseRecord
 	var addresses []string

@@ -62,11 +62,12 @@ func (w *work) remove(ctx context.Context) error {
 	return nil
 }
 
-// formerWait is how long a deleted channel waits, past its drain deadline, if a former backend of its log is unreachable. Without
-// this limit, a backend that never recovers would block the deletion of the namespace forever.
+// formerWait is how long a deleted channel waits, past its drain deadline, for an unreachable backend that its log was moving away from.
+// Without this limit, a backend that never recovers would block the deletion of the namespace forever.
 const formerWait = 5 * time.Minute
 
-// abandon gives up on the log's former backends that are still unreachable after formerWait. It reports whether there were any.
+// abandon gives up on unreachable backends that a deleted channel's log was moving away from, once formerWait has passed. Their events are
+// not delivered. It reports whether there were any such backends.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
 	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {

@@ -35,11 +35,10 @@ const (
 // Rollback prepares a running installation for a release before version 0.1. Those releases do not support side logs, and connect
 // to the store without TLS.
 //
-//	sidestep-state: announced --> dispatchers set no more aside, and take a store without TLS
-//	                                     |  each says so
-//	events in side logs       <----------'
-//	  --> logs of channels made for it, which any release delivers (returned.go)
-//	kept dead letters --> Letters
+//  1. It announces the rollback in sidestep-state.
+//  2. It waits until every dispatcher has stopped adding events to side logs, and accepts a store without TLS.
+//  3. It moves the events in side logs to new, ordinary channels, which any release can deliver; see returned.go.
+//  4. It writes the stored dead letters to Letters.
 type Rollback struct {
 	// System must be prepared but not started, because the controller runs in another process. Closing it also closes the
 	// backends that Run opens.

@@ -40,10 +40,11 @@ const (
 
 // Scaler scales the dispatchers to their load, if config-sidestep sets a minimum and a maximum. Other ways of scaling take precedence:
 //
-//	a HorizontalPodAutoscaler of the Deployment, also KEDA's --> it scales; wanted is a metric for it
-//	kubectl scale --> that number stays for an hour, if it is not below the least; 0 stays until somebody changes it
+//   - If a HorizontalPodAutoscaler (including KEDA's) targets the Deployment, the Scaler leaves the scaling to it. That autoscaler
+//     can use the metric sidestep_dispatchers_wanted.
+//   - A count set with "kubectl scale" stays for an hour, unless it is below the minimum. A count of 0 stays until somebody changes it.
 //
-// It is a manager.Runnable, and a prometheus.Collector.
+// A Scaler is a manager.Runnable, and a prometheus.Collector.
 type Scaler struct {
 	// Client reads from and writes to the API server itself.
 	Client client.Client

@@ -66,7 +66,8 @@ func FillSecrets(ctx context.Context, c client.Client, namespace string) error {
 	return renewSecrets(ctx, c, namespace, time.Now(), nil)
 }
 
-// renewSecrets fills in the shared Secrets and rotates the keys that are due. ring.Signing.Oldest describes the callback.
+// renewSecrets fills in the shared Secrets and rotates the keys that are due. The callback returns when the oldest record in any log was
+// stored, which decides whether an old signing key is still needed.
 func renewSecrets(ctx context.Context, c client.Client, namespace string, now time.Time, oldest func() (time.Time, error)) error {
 	users, err := usersOfSecrets(ctx, c, namespace)
 	if err != nil {

@@ -160,7 +160,7 @@ func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 	return m.Add(objects)
 }
 
-// referringTo returns a request for each channel with a subscriber that refers to an object of o's name.
+// referringTo returns a request for each channel with a subscriber that refers to o. It compares only names, not kinds.
 func (r *Reconciler) referringTo(ctx context.Context, o client.Object) (requests []ctrlreconcile.Request) {
 	var all v1alpha1.SidestepChannelList
 	if err := r.Client.List(ctx, &all, client.InNamespace(o.GetNamespace()), client.UnsafeDisableDeepCopy); err != nil {

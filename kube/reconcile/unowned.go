@@ -125,8 +125,8 @@ func (s *System) countUnowned(ctx context.Context, groups inventory.List, was ma
 		if err == nil {
 			counts[e.ID] = count{is.records, s.now()}
 		}
-		// Drop groups that no longer exist. Also drop a removed group if counting fails and its log still lists a previous
-		// backend, because that backend may be gone for good; see work.abandon.
+		// Leave out groups that no longer exist. Also leave out a removed subscription's group that cannot be counted, if its log was
+		// moving between backends: the old backend may be gone for good. See work.abandon.
 		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
 	}), counts
 }

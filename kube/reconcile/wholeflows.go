@@ -118,8 +118,8 @@ func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether w.c must stay because its deleted flow still has events. w.c is an empty stand-in for one of that
-// flow's channels.
+// isNeeded reports whether the empty holding channel w.c must stay. It replaces one channel of a deleted flow, so it is needed for as long
+// as any channel of that flow has events.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {

@@ -70,7 +70,8 @@ func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	return true, nil
 }
 
-// begin installs a current key without any overlap. It is used when the Secret has no usable current key.
+// begin installs a current key at once, without first giving verifiers time to learn it. It is used when the Secret has no usable current
+// key.
 func (r *Ring) begin(s *corev1.Secret, now time.Time) error {
 	key := s.Data[Next]
 	if len(key) == 0 || r.Usable(key, now) != nil {

@@ -23,8 +23,9 @@ const Leaked = "sidestep.dev/leaked"
 
 // Signing rotates the keys that sign log records. It keeps an old key for as long as records signed with it may exist:
 //
-//	signs          signs, next          signs, former          signs
-//	      Age              Overlap             until no record is left that former has signed
+//  1. The current key signs for the duration Age.
+//  2. A new key is published. It starts signing after the duration Overlap, when all processes know it.
+//  3. The old key stays trusted until no record that it signed is left.
 //
 // A leaked key is rotated in the same way, without waiting for Age. Links signed with it are then rejected. Records signed with
 // it are still accepted, because only the broker's clients can write records.

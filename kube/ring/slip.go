@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// Slips returns the Ring for the key that signs routing slips. The overlap covers the two minutes that a kubelet may take to
-// update a volume, plus the five minutes for which a slip is valid.
+// Slips returns the Ring for the key that signs routing slips, the lists of steps that dispatchers send to sidecars. Old and new keys
+// overlap for longer than a kubelet takes to update a volume (two minutes) plus the lifetime of a slip (five minutes).
 func Slips() *Ring {
 	return &Ring{
 		Make: func(time.Time) ([]byte, error) {

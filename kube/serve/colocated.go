@@ -81,8 +81,8 @@ func mayWatch(ctx context.Context, api kubernetes.Interface, kinds ...authorizat
 	return true, nil
 }
 
-// watchPods runs a pods.Watcher. Until this process has permission to read Pods, the watcher runs with NoPods set. If no routing
-// slip key is configured, Pods are not needed, and NoPods stays set.
+// watchPods runs a pods.Watcher, which leaves out Pods until this process has permission to read them. Pods are never watched if
+// Config.SlipKeyFile is empty.
 func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watcher func() *pods.Watcher) error {
 	wanted := p.colocation.keyFile != ""
 	if wanted {

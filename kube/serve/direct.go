@@ -47,8 +47,8 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly calls run() whenever direct calls or waking are enabled and possible, until ctx ends. That function
-// should watch Serving's objects until its context ends or the watch fails.
+// callDirectly calls run() whenever wanted() is true and Knative Serving can be watched, until ctx ends. run() should watch Serving's
+// objects, which direct calls and waking from zero both need, until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
 	told := ""

@@ -39,7 +39,7 @@ func (l *perPodLimits) Apply(t *channel.Table) (uint64, error) {
 	return l.Applier.Apply(t)
 }
 
-// notKept supplies dispatcherstatus.Answer.LimitsNotKept.
+// notKept returns a warning for each step whose per-pod limit has no effect, keyed by channel.
 func (l *perPodLimits) notKept() map[string][]string {
 	all, _ := l.byChannel.Load().(map[string][]*channel.Subscription)
 	warnings := make(map[string][]string)

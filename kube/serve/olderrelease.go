@@ -32,12 +32,12 @@ func (p *process) followOlderRelease(ctx context.Context, d *channel.Dispatcher)
 	}
 }
 
-// headStart implements channel.Config.HeadStart.
+// headStart implements channel.Config.HeadStart. It reports whether steps may start while their event is still being stored.
 func (p *process) headStart(string) bool {
 	return p.earlySteps.Load() && !p.resources.now().Config.Dispatch.WaitForStore
 }
 
-// former implements dispatcherstatus.Handler.Former.
+// former returns the reason why an older release cannot run alongside this process yet, or "" if it can.
 func (p *process) former() string {
 	if !p.besideOlderRelease.Load() {
 		return "has yet to hear that an older release is to come"

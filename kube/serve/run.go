@@ -75,15 +75,16 @@ type Config struct {
 	KeyFile string
 	// Secrets is a directory on an in-memory file system. The Secrets that config-sidestep names are copied there.
 	Secrets string
-	// Spool is passed on as channel.ClaimsConfig.SpoolDir.
+	// Spool is an existing directory for buffering large data between steps. If it is empty, the payload store is used instead.
 	Spool string
-	// SlipKeyFile holds the PEM key that signs routing slips. If it is empty, steps that share a pod are called one by one.
+	// SlipKeyFile holds the PEM key that signs routing slips, which tell a sidecar to run several steps inside its pod. If it is empty,
+	// steps that share a pod are called one by one.
 	SlipKeyFile string
 	// TLSSecret is the name of the Secret with the certificate.
 	TLSSecret string
 	// Listen, ListenTLS and Admin are the addresses to listen on. An empty ListenTLS disables TLS.
 	Listen, ListenTLS, Admin string
-	// Linger and Drain are passed on to replica.Config.
+	// Linger is how long the process keeps serving after shutdown begins. Drain is how long in-flight events may take after that.
 	Linger, Drain time.Duration
 	Logger        *slog.Logger
 }

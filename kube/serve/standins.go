@@ -13,7 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// setPods gives r the stand-ins and the pods that have a sidecar. If the map is nil, it reuses the map from the previous call.
+// setPods tells r where colocated steps run: in the given pods, and in stand-ins (Knative Services that run the steps of other Knative
+// Services). If the map is nil, it reuses the map from the previous call.
 func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	c := &p.colocation
 	c.mu.Lock()
@@ -26,7 +27,8 @@ func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	return err
 }
 
-// standInsChanged applies the stand-ins, and warns of each that has gone out of use.
+// standInsChanged passes the current stand-ins (see direct.StandIns) to the replica. It emits a Kubernetes warning event for each stand-in
+// that has become unusable, or is unusable for a new reason.
 func (p *process) standInsChanged(was, now *direct.StandIns) {
 	if err := p.setPods(p.replica, nil); err != nil {
 		p.Logger.Error("the stand-ins of Knative Services cannot be applied", "error", err)
@@ -39,7 +41,7 @@ func (p *process) standInsChanged(was, now *direct.StandIns) {
 	}
 }
 
-// describe implements replica.Life.Describe.
+// describe implements replica.Life.Describe. It fills in why the step is not colocated, and how many proxies its calls pass through.
 func (p *process) describe(step *adminapi.Step, address string) {
 	host := colocate.HostOf(address)
 	s, known := p.router.StandIns().Steps[host]

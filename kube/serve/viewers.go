@@ -21,9 +21,9 @@ const reviewTimeout = 10 * time.Second
 
 // viewers controls access to events on the admin server. To view a channel's events, a user has to do two things:
 //
-//	to come through the pod's loopback  which takes the right to forward a port of the pod:
-//	                                    scrapers of metrics come by the pod's address
-//	to show a token                     whose user may get SidestepChannels in the namespace
+//   - Connect through the pod's loopback interface, which requires permission to port-forward. This keeps out metrics scrapers,
+//     which connect to the pod's IP address.
+//   - Present a token whose user may get SidestepChannels in the namespace.
 //
 // To act on the events, a user must also be allowed to update the channels.
 type viewers struct {
@@ -31,12 +31,12 @@ type viewers struct {
 	namespace, pod string // this dispatcher's namespace and pod name
 }
 
-// admit implements replica.Life.Guard.
+// admit implements replica.Life.Guard. It reports whether the request's user may view the namespace's events.
 func (v *viewers) admit(w http.ResponseWriter, r *http.Request, namespace string) bool {
 	return v.admitTo("get", "view", w, r, namespace)
 }
 
-// admitActors implements replica.Life.Actors.
+// admitActors implements replica.Life.Actors. It reports whether the request's user may act on the namespace's events.
 func (v *viewers) admitActors(w http.ResponseWriter, r *http.Request, namespace string) bool {
 	return v.admitTo("update", "edit", w, r, namespace)
 }

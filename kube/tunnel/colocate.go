@@ -29,7 +29,7 @@ type colocation struct {
 	system string // Sidestep's namespace
 }
 
-// print implements command.Fleet.Colocate.
+// print implements command.Fleet.Colocate. It prints the manifests that merge as many of the flow's steps as possible into one pod.
 func (c colocation) print(ctx context.Context) error {
 	var all []*member
 	seen := make(map[string]bool)
@@ -76,7 +76,7 @@ func (c colocation) print(ctx context.Context) error {
 	return err
 }
 
-// unfit is why a step cannot share a pod. Unlike other errors, it lets the other steps be merged.
+// unfit is an error that says why a step cannot share a pod. It excludes only that step, whereas other errors fail the command.
 type unfit string
 
 func (u unfit) Error() string { return string(u) }
@@ -118,8 +118,8 @@ func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	return m, nil
 }
 
-// largestGroup returns the largest group of members that can share a pod. It tries each starting point, so that an incompatible
-// first step does not keep the other steps apart.
+// largestGroup looks for the largest group of steps that can share a pod. It builds a group starting from each step in turn, so that an
+// incompatible first step does not prevent merging the other steps.
 func largestGroup(all []*member) (best []*member) {
 	for i := range all {
 		var group []*member
@@ -135,7 +135,7 @@ func largestGroup(all []*member) (best []*member) {
 	return best
 }
 
-// misfit returns why m cannot join the group, or "".
+// misfit returns the reason why the step m cannot share a pod with the given steps, or "" if it can.
 func (m *member) misfit(group []*member) string {
 	if len(group) == standin.MaxSteps {
 		return fmt.Sprintf("a pod takes %d steps at most", standin.MaxSteps)

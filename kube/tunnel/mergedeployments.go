@@ -16,7 +16,7 @@ import (
 
 const appsAPI = "/apis/apps/v1"
 
-// readDeployment fills in a member from the Deployment behind its Service.
+// readDeployment fills in the pod template, port and scale bounds of the step m from the Deployment behind its Service.
 func (c colocation) readDeployment(ctx context.Context, m *member, u *url.URL) (err error) {
 	var all appsv1.DeploymentList
 	var scalers autoscalingv2.HorizontalPodAutoscalerList
@@ -43,7 +43,8 @@ func (c colocation) readDeployment(ctx context.Context, m *member, u *url.URL) (
 	return nil
 }
 
-// deployment returns a Deployment for the shared pod, and the members' Services, changed to select it. The webhook adds the sidecar.
+// deployment returns the manifests for a Deployment that runs the shared pod, and for the steps' Services, which now select that pod. The
+// sidecar is left to the injection webhook.
 func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.PodTemplateSpec) ([]manifest, error) {
 	spec := &appsv1.DeploymentSpec{Selector: &metav1.LabelSelector{MatchLabels: c.metadata().Labels}}
 	all := []manifest{{"apps/v1", "Deployment", c.metadata(), spec}}
@@ -60,7 +61,7 @@ func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.P
 		}
 		s := m.service.Spec.DeepCopy()
 		s.ClusterIP, s.ClusterIPs = "", nil
-		// The selector keeps its keys, because "kubectl apply" removes no key that another tool has set.
+		// Change only the selector's values and keep its keys, because "kubectl apply" cannot remove a key that another tool has set.
 		for key := range s.Selector {
 			pod.Labels[key] = cmp.Or(pod.Labels[key], c.Name)
 			s.Selector[key] = pod.Labels[key]
@@ -83,7 +84,8 @@ func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.P
 	return all, nil
 }
 
-// metrics returns the member's metrics for scaling, bound to its container, so that idle steps do not hide a busy step.
+// metrics returns the step's HorizontalPodAutoscaler metrics, with resource metrics restricted to the step's own container. Measured over
+// the whole shared pod, idle steps would hide a busy step.
 func (m *member) metrics() []autoscalingv2.MetricSpec {
 	all := m.scaler.DeepCopy().Metrics
 	for i := range all {

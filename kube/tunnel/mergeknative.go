@@ -22,7 +22,7 @@ const (
 	servingAPI  = "/apis/serving.knative.dev/v1"
 	routeLabel  = "serving.knative.dev/route"
 	autoscaling = "autoscaling.knative.dev/"
-	// claimsSize is the memory for the large events that a pod works on, and the default of the sidecar's --claim-bytes.
+	// claimsSize is the size of the pod's in-memory volume for large payloads. It equals the default of the sidecar's --claim-bytes.
 	claimsSize = "1Gi"
 )
 
@@ -60,7 +60,7 @@ type revision struct {
 	} `json:"status,omitzero"`
 }
 
-// readRevision fills in a member from the revision that has all its traffic, which need not be the latest.
+// readRevision fills in the step m from the Knative revision that gets all of the step's traffic. That need not be the latest revision.
 func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) error {
 	var route struct {
 		Metadata metav1.ObjectMeta
@@ -121,7 +121,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 	return nil
 }
 
-// standIn returns a Knative Service that runs the shared pod in place of the members, and the ConfigMap for its sidecar's keys.
+// standIn returns a Knative Service that runs the given steps in one pod, and the ConfigMap for its sidecar's keys.
 func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.PodTemplateSpec) (_ []manifest, err error) {
 	var added corev1.PodSpec
 	if err := yaml.UnmarshalStrict([]byte(sidecarSpec), &added); err != nil {
@@ -178,8 +178,8 @@ func readyPath(p *corev1.Probe, port string) string {
 	return "/" + strings.TrimPrefix(p.HTTPGet.Path, "/")
 }
 
-// takesProbes reports whether the steps have probes beyond Serving's default, and Serving allows them. It finds that out with a
-// dry run, since few users may read Serving's settings.
+// takesProbes reports whether to keep the steps' probes: they must differ from Knative Serving's default, and Serving must accept them. It
+// asks Serving with a dry run, because few users may read Serving's settings.
 func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []corev1.Container) bool {
 	if !slices.ContainsFunc(steps, func(s corev1.Container) bool {
 		return s.LivenessProbe != nil || s.StartupProbe != nil || s.ReadinessProbe != nil && s.ReadinessProbe.TCPSocket == nil

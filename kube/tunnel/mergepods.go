@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/standin"
 )
 
-// member is a step that may move into the shared pod. A Knative Service has no deployment.
+// member is a step that may move into the shared pod. Its deployment field is nil if the step is a Knative Service.
 type member struct {
 	workload
 	pod              corev1.PodTemplateSpec // has one container
@@ -30,7 +30,7 @@ type member struct {
 	concurrency, timeout int64
 }
 
-// otherPorts returns the ports that keep their numbers, such as a metrics port.
+// otherPorts returns the step's ports that do not receive events, such as a metrics port. They keep their numbers in the shared pod.
 func (m *member) otherPorts() (all []int32) {
 	for _, p := range m.pod.Spec.Containers[0].Ports {
 		if p.ContainerPort != m.oldPort {
@@ -77,7 +77,7 @@ func differences(a, b corev1.PodSpec) string {
 // tighter returns the lower of two limits, where 0 is no limit.
 func tighter(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
-// merge returns a pod with one container for each member, in their order, and sets the members' new ports.
+// merge returns a pod with one container for each of the given steps, in order. It assigns each step a unique port (newPort).
 func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
 	pod := &corev1.PodTemplateSpec{Spec: podWide(group[0].pod.Spec)}
 	pod.Labels, pod.Annotations = make(map[string]string), make(map[string]string)
@@ -166,7 +166,7 @@ func (m *member) moveInto(pod *corev1.PodSpec) {
 	}
 }
 
-// movePort gives a copy of the member's container its new port.
+// movePort makes c, a copy of the step's container, use m.newPort in its PORT variable, ports, probes and lifecycle hooks.
 func (m *member) movePort(c *corev1.Container) {
 	// PORT comes first, so that other variables can refer to it.
 	c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == "PORT" })

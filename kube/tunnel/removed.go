@@ -100,8 +100,8 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers returns an error if the replies of c's step would go to a channel that no longer exists. It returns nil if one of the
-// given flow's channels has taken over the missing channel's events, because the replies then go there.
+// answers returns an error if the replies of c's step would go to a deleted channel. That is not an error if one of the given channels
+// holds the deleted channel's leftover events, because the replies are then redirected there.
 func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
 	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)

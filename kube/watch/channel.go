@@ -185,8 +185,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
-	// Shared stops payloads from being deleted early. Take it from the status, because the controller may already have created a
-	// second consumer group that this table does not list yet.
+	// Shared stops dispatchers from deleting payloads right after delivery. Take it from the status, because the controller may already
+	// have created a second consumer group that needs the payloads, but that this table does not list yet.
 	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed
 	if p := c.Status.Place; p != nil {
 		out.Partitions = p.Partitions
@@ -253,7 +253,7 @@ func Paused(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) bool 
 	return s.Name != nil && adminapi.IsPaused(c.Annotations[adminapi.PausedAnnotation], *s.Name)
 }
 
-// build returns the builder with the defaults for c.
+// build returns a tables.Builder with the default settings that apply to c.
 func (b *builder) build(c *v1alpha1.SidestepChannel) tables.Builder {
 	return tables.Builder{
 		ClusterDomain: b.ClusterDomain, MaxBacklog: b.MaxBacklog, Retry: b.Retry, NoAnswers: b.NoAnswers,

@@ -42,8 +42,8 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// Redirect the reply to the next step's holding channel. newest is keyed by subscription name, which equals the channel
-		// name for every channel but a flow's first.
+		// Redirect the reply to the next step's holding channel. The map is keyed by subscription name, but a channel name works too:
+		// after a flow's first channel, each channel has the same name as its subscription.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}

@@ -281,8 +281,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place tells w.Places which backends each channel's log is on. If one of those backends is not open yet, the log keeps its
-// previous registration. If it has none, the channel is removed from the given map.
+// place tells w.Places which backends each channel's log is on. If one of those backends is not open yet, a log that is already registered
+// keeps its previous backends. A log that is not registered yet has its channel removed from the given map.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil

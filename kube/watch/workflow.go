@@ -14,7 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// whole returns s, or its complete spec if s is a workflow's subscriber. Spec.Consumers omits some fields of such a subscriber.
+// whole returns the complete spec of the subscriber s. That is s itself, except for a workflow's subscriber, from which Spec.Consumers
+// omits some fields.
 func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
 	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
 		return &w.Subscriber

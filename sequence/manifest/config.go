@@ -57,7 +57,7 @@ type Config struct {
 // fields, zero means the default, and a negative value (written as 0 in the file) means "keep none".
 type History struct {
 	MaxBytes int64
-	// Sample is the share of ordinary events, up to 1, that is remembered for longer.
+	// Sample is the fraction of events without failures whose history is kept longer, at most 1.
 	Sample float64
 }
 
@@ -80,7 +80,7 @@ type Dispatch struct {
 	MaxInFlight int
 	// ByteBudget limits the bytes of events in memory. Zero means the engine's default.
 	ByteBudget int64
-	// DiskBudget is as in channel.Tuning.
+	// DiskBudget limits the bytes of large data buffered on disk between steps. See channel.Tuning.
 	DiskBudget int64
 	// ShortCircuit is the default for channels that do not set it, or channel.Unsaid if no default is configured.
 	ShortCircuit channel.ShortCircuit
@@ -110,7 +110,7 @@ type Dispatch struct {
 	Direct bool
 	// PastGuards extends Direct to Services whose ingress authorizes requests, or might do so.
 	PastGuards bool
-	// NoWake is as in channel.Tuning.
+	// NoWake keeps steps that have scaled to zero from being woken ahead of their events.
 	NoWake bool
 	// AnswerURL is the base URL of links for late answers, without a trailing slash. "" means the dispatchers' own address.
 	AnswerURL string

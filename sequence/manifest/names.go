@@ -37,9 +37,8 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName returns the display name of a Subscription's step. In order of preference, this is the name of the Trigger, of the
-// subscriber ref, or of the Service at the given address. sharesHost is true if the name was found by address and includes a URL
-// path.
+// stepName returns the display name of a Subscription's step. It prefers the Trigger's name, then the name in the subscriber's ref, and
+// then the name of the Service at the given address. In the last case, sharesHost reports whether the name includes a URL path.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

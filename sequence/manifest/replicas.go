@@ -16,7 +16,7 @@ import (
 // nextAddress matches the start of each address after the first. A comma alone is not a separator, as a host may contain commas.
 var nextAddress = regexp.MustCompile(`\s*,\s*(https?://)`)
 
-// checkedAddresses returns the first address in text, which is the Service's URL, and the others.
+// checkedAddresses validates a comma-separated list of addresses. It returns the first, which is the Service's URL, and the rest.
 func checkedAddresses(v value, text string) (first string, more []string) {
 	all := strings.Split(nextAddress.ReplaceAllString(strings.TrimSpace(text), "\n$1"), "\n")
 	for i := range all {
@@ -32,7 +32,7 @@ func checkedAddresses(v value, text string) (first string, more []string) {
 
 func originOf(address string) egress.Origin { return (&egress.Target{URL: address}).Origin() }
 
-// localReplicas returns the LocalPods of each Service that has several.
+// localReplicas maps each Service that runs in two or more LocalPods to those pods.
 func (s *Set) localReplicas() map[objectKey][]servers.Pod {
 	all := make(map[objectKey][]servers.Pod)
 	for _, p := range s.LocalPods() {

@@ -8,14 +8,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// slip records a warning about v, unless the warning is "".
+// slip records a warning that the field v is valid but probably a mistake. It does nothing if the warning is "".
 func (v value) slip(warning string) {
 	if warning != "" {
 		v.doc.pass(v, "%s", warning)
 	}
 }
 
-// warnOfSlipsInAnnotations warns of misspelt prefixes, and of durations in months.
+// warnOfSlipsInAnnotations warns about annotations that misspell the prefix "sidestep.dev/", or give a duration in months or years.
 func (d *document) warnOfSlipsInAnnotations() {
 	for _, key := range slices.Sorted(maps.Keys(d.meta.annotationAt)) {
 		at := d.meta.annotationAt[key]

@@ -111,7 +111,7 @@ type tableBuilder struct {
 	services map[string]string
 }
 
-// route marks the channels of Brokers and Triggers.
+// route marks the channels of Brokers as such, and gives each Trigger's channel its Broker, filter and join.
 func (b *tableBuilder) route(channels map[string]*channel.Channel) {
 	b.kinds = make(map[string]string)
 	for _, one := range b.set.brokers {

@@ -55,8 +55,9 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations warns about steps that call an annotated Service by uri, because the annotations apply only through a ref.
-// There is no warning if the uri has a path that none of the refs has, because unrelated local steps often share a port.
+// missedAnnotations warns about steps that call an annotated Service by uri, because the annotations apply only through a ref. It skips a
+// uri whose path differs from the paths of all refs to that Service. Such a uri is probably an unrelated step, since local steps often
+// share a port.
 func (s *Set) missedAnnotations() (all Problems) {
 	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {

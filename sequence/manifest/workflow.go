@@ -267,7 +267,7 @@ func (d *document) innerWorkflow(v value, w *workflowFile, name string) {
 	})
 }
 
-// triggerOf adds the Trigger that a workflow's schedule.on stands for.
+// triggerOf generates the Trigger that sends a workflow the Broker events that match its schedule.on.
 func (d *document) triggerOf(w *workflowFile, on value) {
 	if w.broker == nil {
 		d.pass(on, "starts no runs: name a Broker with %s in document.metadata", brokerKey)

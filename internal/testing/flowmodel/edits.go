@@ -35,7 +35,7 @@ type position struct {
 	address int // incremented each time an edit changes the step's address
 }
 
-// drawPositions returns the steps of a Sequence's first version: its parts, plus random extra steps.
+// drawPositions returns the steps of the first version of the Sequence n: its child nodes, plus up to two pass-through steps.
 func (t *tree) drawPositions(r *rand.Rand, n *node) (positions []position) {
 	for _, p := range n.parts {
 		positions = append(positions, position{part: p})
@@ -128,7 +128,8 @@ func (h *History) letGoOn(link string, e effect) {
 	status, text := h.insist(http.MethodPost, link, func(http.Header) []byte { return nil })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// Tolerate 410 Gone for a cancelled order or a removed step. After a crash, an event skips a removed step's answer.
+	// Tolerate 410 Gone if the order was cancelled or the step was removed. After a crash, an event no longer waits for the answer of a
+	// removed step.
 	if status != http.StatusAccepted && status != http.StatusOK && !(status == http.StatusGone && (h.orders[e.order].cancelled || !h.tree.extras[e.step].lasting)) {
 		h.fault("the link of %v answers %d, %q", e, status, text)
 	}

@@ -133,7 +133,8 @@ func (h *History) Run(s System) error {
 		}
 	}
 	settled := h.settle()
-	// Keep waiting while expected step calls are missing. On a slow machine settle can return early, as its listing is not atomic.
+	// Keep waiting while expected step calls are missing. On a slow machine h.settle can return too early, because the list of unfinished
+	// runs that it checks is not an atomic snapshot.
 	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
 		h.Sleep(h.longestPause())
 		settled = h.settle()

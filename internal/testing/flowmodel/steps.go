@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// The first segment of a step's path is its role.
+// These are the roles of the model's steps. A step's role is the first segment of its URL path.
 const (
 	roleStep   = "step"
 	roleExtra  = "extra" // a pass-through step; see edits.go

@@ -302,7 +302,8 @@ func (r *run) flowHasEnded(e *workflow.Effect, end workflow.Step) {
 	}
 }
 
-// faultOf converts a called flow's mock error, which defaults to a 502, as from a failed Sequence. It returns nil if e is nil.
+// faultOf converts the mock error of a called flow, or returns nil if e is nil. The status defaults to 502, which is what a failed
+// Sequence returns.
 func faultOf(e *testfile.Error) *workflow.Error {
 	if e == nil {
 		return nil

@@ -32,8 +32,8 @@ type Answer struct {
 	// Epoch is the version of the replica's routing table, or 0 if it has none yet. Observed is the oldest version still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf holds a separate Observed value for each requested channel. Each value counts only in-flight work that may still
-	// reach that channel. Older releases omit this field.
+	// ObservedOf maps each requested channel to the oldest routing table version in use by in-flight work that may still reach that
+	// channel. Older releases omit this field.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
 	// Channels holds the requested channels that are in the current table.
 	Channels map[string]Channel `json:"channels"`

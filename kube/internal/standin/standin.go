@@ -18,7 +18,8 @@ const MaxSteps = 64
 // Step is a Knative Service in the stand-in's namespace. The stand-in runs a copy of its Revision on Port.
 type Step struct {
 	Service, Revision string
-	// Route is the UID of the Service's Route. A Service that is deleted and made again reuses the names of its revisions.
+	// Route is the UID of the Service's Route. It reveals that the Service was deleted and recreated, which Revision cannot, because a
+	// recreated Service reuses its revision names.
 	Route string
 	Port  uint16
 }
@@ -40,8 +41,8 @@ func Parse(text string) (all []Step, _ error) {
 	return all, nil
 }
 
-// PodUID returns the name under which a stand-in's sidecar accepts chains. A new annotation reaches dispatchers before the new
-// pods run. The name therefore includes a hash of the annotation, so that pods with older code refuse the chains.
+// PodUID returns the ID that a request must carry for a stand-in's sidecar to accept it. The ID includes a hash of the annotation, because
+// dispatchers see a new annotation before the new pods run. Pods that still run the old steps then refuse the requests.
 func PodUID(namespace, name, annotation string) string {
 	return fmt.Sprintf("%s/%s/%.8x", namespace, name, sha256.Sum256([]byte(annotation)))
 }

@@ -9,9 +9,9 @@ import (
 // maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
 const maxCapitals = 4
 
-// Name derives two candidate names for a step from its address. The first is the abbreviated address. The second is the path
-// alone, or "" if the path is unsuitable as a name. Both hide possible secrets as Display does, but allow capital letters in
-// words. The bool reports whether the host is this machine; if so, the first name shows only a port instead of a host name.
+// Name suggests two names for a step: its abbreviated address, and the URL path alone ("" if the path makes a poor name). Both names hide
+// possible secrets as Display does, except that camel-case words stay visible. The bool reports whether the host is this machine. In that
+// case the abbreviated address shows the port instead of a host name.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

@@ -16,8 +16,8 @@ var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:
 // serialNumber matches "ORD-2026-0001" and "inv_00012345.pdf". A year or leading zeros show that the digits are not random.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
-// IsAPIName reports whether a path segment looks harmless, like "1042", "v1beta" or "chat.postMessage", rather than secret. It
-// accepts more than Display does, because the calls of one workflow task can be told apart only by such segments.
+// IsAPIName reports whether a path segment looks harmless, like "1042", "v1beta" or "chat.postMessage", rather than secret. It is less
+// strict than Display: with such segments masked, all calls of a workflow task would look the same.
 func IsAPIName(segment string) bool {
 	const longest, maxDigits = 64, 6
 	digits := 0

@@ -207,11 +207,11 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest asks for wake to be called once, when a record or an error may be ready. A true result means that Receive would block
-	// now. A false result means that wake will never be called; it does not promise that a record is ready. A later Rest replaces
-	// the callback.
+	// Rest registers a callback that runs once, when a record or an error may be ready. Rest returns true if it registered the callback,
+	// which implies that Receive would block now. If Rest returns false, the callback never runs, and Receive may or may not block.
+	// Calling Rest again replaces the callback.
 	//
-	// wake may be called from any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
+	// The callback may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
 }
 
@@ -228,9 +228,9 @@ type Leader interface {
 	Term() (term uint64, known bool)
 }
 
-// Giver is a Subscription that can hand a record to another consumer in its group. This lets a process begin work on an event
-// that is not stored yet: whoever later receives the record hands it to that process. Without this optional interface, events are
-// stored first.
+// Giver is a Subscription that can forward a record to another consumer in its group. This lets a process start delivering an event while
+// the event is still being stored. If the broker then sends the record to another consumer, that consumer forwards it to the process that
+// is already at work. Without this optional interface, an event is stored before its delivery starts.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is

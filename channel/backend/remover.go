@@ -20,7 +20,7 @@ type Remover interface {
 	DeleteIf(ctx context.Context, log string, drained Drained) (gone bool, err error)
 }
 
-// DeleteIf calls a.DeleteIf if a implements Remover. Otherwise it deletes the log if drained agrees, without blocking publishers.
+// DeleteIf calls a.DeleteIf if the backend is a Remover. Otherwise it deletes the log if drained() is true, without blocking publishers.
 func DeleteIf(ctx context.Context, a Admin, log string, drained Drained) (gone bool, err error) {
 	if r, ok := a.(Remover); ok {
 		return r.DeleteIf(ctx, log, drained)

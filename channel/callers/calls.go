@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// At most (memory budget / bytesPerCall) requests may wait, which is 4,096 requests by default. They are not charged to the
-	// budget itself, because they could then use up the memory needed to process the events that they wait for.
+	// bytesPerCall limits the number of waiting requests to (memory budget / bytesPerCall), which is 4,096 by default. The bytes are not
+	// really taken from the budget, or waiting requests could leave no memory for processing their own events.
 	bytesPerCall = 64 << 10
 
 	// A request's poll interval is a tenth of the time that it has waited so far. Polling thus adds at most 10% to the latency of
@@ -99,7 +99,7 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Let the request wait only if its namespace uses fewer slots than are still free. That leaves some for other namespaces.
+	// Let the request wait only if its namespace uses fewer slots than are still free, so that no namespace gets more than half.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)

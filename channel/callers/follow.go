@@ -27,8 +27,8 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// Let this request record that the event was accepted, in case the original request has not done so yet. Skip that once
-	// NoteTTL has passed: the answer may have expired, and a new note would make it look as if it were still to come.
+	// The original request may not have stored its "accepted" marker yet, so let this request store it too. Skip that if the event is
+	// older than NoteTTL: its answer may have expired, and a new marker would tell clients to keep waiting for it.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }

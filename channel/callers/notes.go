@@ -64,7 +64,8 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	limited, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	err := s.put(limited, o)
-	// Retry while the store is unavailable. Skip that if another answer was just lost, so that an outage does not stall the flows.
+	// Retry while the store is unavailable, unless we have just given up on another answer. In a long outage, retrying every answer would
+	// stall the flows.
 	for errors.Is(err, event.ErrPayloadUnavailable) && !s.failing() && sleep.For(limited, answerPause) {
 		err = s.put(limited, o)
 	}
@@ -132,8 +133,8 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	return nil
 }
 
-// answered deletes the stored object that marks c's event as accepted and pending. Errors are ignored: at worst, the answer's URL
-// reports "no answer yet" after the answer has expired.
+// answered deletes the marker that says that c's event still awaits its answer. Errors are ignored. At worst the marker outlives the
+// answer, and a client that asks that late is told "no answer yet".
 func (s *Notes) answered(ctx context.Context, c flow.Caller) {
 	_ = s.Codec.Claims.Room().DeleteNote(ctx, c.Namespace, c.ID+acceptedSuffix)
 }

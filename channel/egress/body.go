@@ -78,8 +78,8 @@ func (c *Client) takeBody(
 	return t, err
 }
 
-// readHead reads as much of a body as may be held in memory, and reports whether more remains. It reads nothing if the declared
-// length exceeds inline.
+// readHead reads a body into memory up to the given limit, and reports whether more remains. It reads nothing if the declared length
+// already exceeds the limit.
 func readHead(body io.Reader, length int64, inline int) (head []byte, more bool, err error) {
 	switch {
 	case length > int64(inline):

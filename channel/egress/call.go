@@ -36,8 +36,8 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane names the source of the call, such as a workflow task. A server's concurrency limit is shared among URL paths, but one
-	// Lane gets the shares of only a few paths, no matter how many paths its calls use. See paths.go.
+	// Lane names the source of the call, such as a workflow task. A server's concurrency limit is divided among URL paths. Calls with the
+	// same Lane count as only a few paths, so that a task that calls many URLs cannot crowd out other tasks. See paths.go.
 	Lane string
 	// Request supplies the options Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
 	Request

@@ -44,8 +44,8 @@ type Request struct {
 	Ticket Ticket
 	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
-	// ReplyMemory grants memory for a large reply, whose data is needed at once and perhaps never again, and so is not worth
-	// storing. If ReplyMemory is nil, large replies go to the payload store.
+	// ReplyMemory provides memory for a large reply. That avoids storing data that the next step reads at once, and that may never be
+	// needed again. If ReplyMemory is nil, large replies go to the payload store.
 	ReplyMemory ReplyMemory
 	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay

@@ -35,8 +35,8 @@ const (
 // sendFunc sends a request to one server, with a new timeout. It must not keep the endpoint.
 type sendFunc func(at *endpoint, headers []event.Attribute) Result
 
-// reach sends r to a server that w chooses. If there is none, or none can be reached, it sends r to the URL. Under a limit for
-// each pod it returns ErrNoPod instead, because the URL might lead to a busy pod.
+// reach sends r directly to a server (usually a pod) on the given route. If no server can be reached, it falls back to the target's URL.
+// With MaxInFlightPerPod it returns ErrNoPod instead, because the URL might lead to a pod that is at its limit.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
 	var cutOff error // the error from a server that may have seen the request before it went away
 	defer func() { res.Resent = res.Resent || cutOff != nil }()

@@ -79,11 +79,12 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// Send only once. The transport opens a new connection, as net/http may resend a request with an Idempotency-Key on a
-		// reused connection.
+		// Send only once. The transport chosen above never reuses a connection, because net/http may silently resend a request with an
+		// Idempotency-Key when a reused connection breaks.
 		limit = 1
 	case r.Quiet <= 0:
-		// A header with a nil value is not sent, but lets net/http resend the request on a stale connection. See errStale.
+		// net/http resends a POST after a pooled connection breaks (see errStale) only if this header is present. A nil value turns that
+		// on without sending the header.
 		header["Idempotency-Key"] = nil
 	}
 	m := newOutgoing(message(header.Add, r, f), r.Event, f)
@@ -167,9 +168,9 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered returns a context whose httptrace hooks update the arguments. The kept flag is true while the request is on a
-// reused connection and no response byte has arrived. The sent counter says how often net/http has sent the request; before it
-// exceeds limit, end() cancels the request. body records the progress of the latest upload.
+// whileUnanswered returns a context with httptrace hooks that report a request's progress through the arguments. "kept" is true while the
+// request is on a reused connection and no response byte has arrived. "sent" counts how often net/http has sent the request, and "body"
+// tracks the latest upload. If another send would exceed the limit, the hooks cancel the request with end().
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {

@@ -44,9 +44,9 @@ const (
 	ownFailures = 3
 )
 
-// begin starts an attempt on l if allowed, and reports whether it did. That normally takes a free slot. But a few URL paths with
-// nothing in flight may start one attempt each without a slot, because the limit is only an estimate and all current attempts may
-// be hanging.
+// begin starts an attempt on l's URL path if the concurrency limit allows it, and reports whether it did. If no slot is free, a path with
+// nothing in flight may still start one attempt, because the limit is only an estimate and all current attempts may be hanging. Only a few
+// paths may exceed the limit in this way at a time.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -72,7 +72,7 @@ func (g *limiter) end(l *lane) {
 	}
 }
 
-// endBeyond takes back l's permission to exceed the limit, so that another lane can get that permission.
+// endBeyond stops counting l among the few URL paths that may exceed the server's limit (see begin), so that another path can.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false
@@ -130,8 +130,8 @@ func (g *limiter) leave(l *lane, at *list.Element) {
 	}
 }
 
-// lowerFor reduces concurrency after a failure that may concern only l's URL path, such as a step that takes few events at a
-// time. If the server has other paths in use, it lowers l's own limit first, and the server's only once l is down to one attempt.
+// lowerFor reduces concurrency after a failure on l's URL path. If other paths of the server are in use, only this path's step may be
+// overloaded. So the path's own limit is lowered first, and the server's limit only once the path is down to one attempt.
 func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	l.failures = min(l.failures+1, ownFailures+1)
 	othersFail := g.failed != l

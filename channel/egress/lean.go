@@ -87,8 +87,8 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
-// connect returns a connection for the request. Under a per-pod limit, it always checks a pooled connection first. If the pod has
-// exited meanwhile, we then know that the event was not sent, and no attempt is counted.
+// connect returns a connection for the request. With MaxInFlightPerPod, it first asks the OS whether a pooled connection is still open. If
+// the pod has exited, the request then fails before anything is sent, and does not use up one of the event's retries.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
 		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
@@ -125,8 +125,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The OS reports a reset only once, and it did so to the write. Make the read end in that error too. Otherwise a
-		// truncated response without a length would look complete.
+		// The OS reports a connection reset only once, and our write has already got that error. Make the read end in the same error
+		// instead of EOF. Otherwise a truncated response without a length would look complete.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)

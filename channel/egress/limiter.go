@@ -83,7 +83,7 @@ func (g *limiter) limitTo(maxActive int) {
 	g.admitWaiting()
 }
 
-// atLeast ensures one slot per pod behind the host. It is called for each attempt, and rarely changes anything.
+// atLeast keeps the concurrency limit at or above the host's number of pods. It is called for each attempt, and rarely changes anything.
 func (g *limiter) atLeast(pods int) {
 	if g.pods.Load() == int64(pods) {
 		return
@@ -194,8 +194,8 @@ func (g *limiter) answersOthers(now time.Time) bool {
 	return now.Sub(g.answered) < max(busyNotGone, 2*g.took)
 }
 
-// raiseAfter raises the limit after an answer: quickly if the answer was as fast as usual, and slowly
-// if attempts seem to wait for each other at the server.
+// raiseAfter raises the concurrency limit after a response. It does so quickly if the latency was normal. Higher latency suggests that
+// requests are queueing at the server, and then the limit grows slowly.
 func (g *limiter) raiseAfter(l *lane, now time.Time, took time.Duration) {
 	quick := l.answered(now, took)
 	g.answered, g.took, g.by = now, took, l

@@ -17,7 +17,7 @@ type Pacer interface {
 const (
 	// turnWait is how long Turn waits.
 	turnWait = 3 * time.Second
-	// lateTurn is how far an event may fall behind the rate limit's schedule without shifting the schedule for later events.
+	// lateTurn is how late a rate-limited send may be and still be made up for, by a shorter pause before the next send.
 	lateTurn = 20 * time.Millisecond
 )
 

@@ -11,15 +11,15 @@ import (
 // so that one path cannot block the others. The number of such lanes is capped, and further paths share one lane. Without the
 // cap, a task with an ID in its URL would get a separate share of the server for each call.
 const (
-	// movingPaths is how many responsive URL paths may have their own lane at a time. maxPaths is the limit including paths that hang.
+	// movingPaths is how many URL paths may have their own lane at a time, not counting stalled paths. maxPaths counts those too.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is like acquire, but uses and returns the given lane's child for a URL path. If path is "", as it is for events, it
-// uses the given lane itself.
+// acquireAt is like acquire, but first picks the lane (share of the concurrency limit) for a Call's URL path, and returns that lane.
+// Events pass an empty path, and use the given lane.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -40,7 +40,8 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		// Do not reassign a lane that failed recently. That would reset its lowered limit, and overload the server again.
+		// Do not give this lane to another path if it is busy or failed recently. That would reset its limit, and overload the server
+		// again.
 		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth:
 			moving++
 		case idle < 0:

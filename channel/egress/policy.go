@@ -72,8 +72,8 @@ type Target struct {
 	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can
 	// handle.
 	MaxInFlight int `json:",omitempty"`
-	// MaxInFlightPerPod limits the events in flight to each pod of Config.Replicas. PerPodIgnored is set instead for a Knative
-	// Service, whose autoscaler has to see the demand.
+	// MaxInFlightPerPod limits the events in flight to each pod of Config.Replicas. For a Knative Service the limit is not applied, and
+	// PerPodIgnored is set: holding events back would hide the demand from the autoscaler.
 	MaxInFlightPerPod int  `json:",omitempty"`
 	PerPodIgnored     bool `json:",omitempty"`
 	// Rate limits the events per second, across all users of the same Client. 0 means no limit.
@@ -82,8 +82,8 @@ type Target struct {
 	LimitKey string `json:",omitempty"`
 	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink adds a suffix to the event's id, derived from the link (the URL for the step's late answer). A target that
-	// deduplicates by source and id, such as a JobSink, then ignores a retry but accepts a redrive after a failed wait.
+	// IDPerLink adds a suffix to the event's id, derived from the callback URL for the step's late answer. It is for targets that
+	// deduplicate by source and id, such as a JobSink. They then ignore a retry, but accept a redrive after a failed wait.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`

@@ -58,7 +58,8 @@ const (
 	Unreachable
 )
 
-// ErrNoPod means that a request under Target.MaxInFlightPerPod found no pod. It matches ErrNoPlace, and ErrDial, as nothing was sent.
+// ErrNoPod means that no pod was available for a target with MaxInFlightPerPod. Nothing was sent, so errors.Is also matches it with
+// ErrNoPlace and ErrDial.
 var ErrNoPod error = noPodError{}
 
 type noPodError struct{}
@@ -97,6 +98,6 @@ func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 		w.key = r.Event.Get("partitionkey")
 		return w
 	}
-	// Requests with Once set cannot be resent, so they stay with a gateway, which remains reachable when a pod goes away.
+	// Do not bypass the gateway if r.Once is set. If the chosen pod had just gone away, we could not resend the request to another.
 	return route{direct: c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once}
 }

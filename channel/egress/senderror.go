@@ -43,7 +43,8 @@ func markBroken(err error) error {
 	return err
 }
 
-// answerBody marks connection errors as the body is read. Later they could not be told from a complete response with corrupt gzip.
+// answerBody is a response body that wraps connection errors in brokenAnswer. That must happen before decompression, after which a broken
+// connection looks the same as corrupt gzip data.
 type answerBody struct{ io.ReadCloser }
 
 func (b answerBody) Read(p []byte) (int, error) {

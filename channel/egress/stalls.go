@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. When a lane waits for a slot, its
-// usual response time is the yardstick: any lane that has been silent for much longer is stalled. Other lanes then stop counting
-// the stalled lane's requests against the limit. The stalled lane itself still counts all requests.
+// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. Suppose that path A waits for a slot. Path
+// B then counts as stalled if it has not answered for much longer than A's response time. From then on, B's requests in flight do not
+// count against the limit for other paths. For B itself, all requests still count.
 //
-// A small, overloaded server can be mistaken for a stalled one. Detection is therefore suspended for a while when the server
-// refuses a connection or is slow to accept one.
+// A small, overloaded server can be mistaken for a stalled one. Detection is therefore suspended for a while when the server refuses a
+// connection or is slow to accept one.
 const (
 	stallTick = 100 * time.Millisecond
-	// A lane must be silent for at least minStall to count as stalled. The required silence depends on the response time of the
-	// lane that waits for a slot. While that time is unknown, firstStall is the upper limit.
+	// minStall is the shortest time without an answer after which a URL path counts as stalled. The actual timeout depends on the response
+	// time of the path that waits for a slot (see stallTimeout). Until that is known, the timeout is at most firstStall.
 	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )
@@ -75,7 +75,7 @@ func (g *limiter) moves(l *lane) {
 	l.stalled, l.silent = false, 0
 }
 
-// track updates g.busy and g.stalled after n was added to l.active.
+// track updates the list of busy lanes and the count of stalled requests, after l's number of requests in flight has changed by n.
 func (g *limiter) track(l *lane, n int) {
 	if l.stalled {
 		g.stalled += n

@@ -33,8 +33,8 @@ type Relay interface {
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is how long a step is expected to wait for a request body that is still being streamed. A later failure may be the
-// fault of the previous step, which writes that body too slowly, so Forward asks for a retry.
+// slowAnswer is how long we expect a step to wait for a request body that the previous step is still writing. If the request fails after
+// waiting longer, the step may just have given up on the slow upload. Forward then asks for a retry (Result.Again).
 const slowAnswer = time.Second
 
 // Stream is an answer that is still arriving, together with the attempt that forwards it to the next step. Whoever calls Forward

@@ -17,8 +17,8 @@ const (
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamTimeout is how long the writer may wait in total for the next step to read from a full buffer. Each byte transferred
-	// earns back perByte of that time, so only a slow or stalled step uses it up.
+	// streamTimeout is the writer's time budget for waiting on a full buffer. Each byte transferred adds a little time (perByte) back to
+	// the budget, so it runs out only if the next step reads slowly or not at all.
 	streamTimeout = 250 * time.Millisecond
 )
 
@@ -54,7 +54,8 @@ func (b *buffer) wake() { b.update(func() {}) }
 
 func (b *buffer) release() { b.update(func() { b.released = true }) }
 
-// readerEnded notifies the writer that the reader is gone. It reports whether the last byte had already been released.
+// readerEnded tells the writer that the request to the next step has ended. It reports whether Stream.Finish had already allowed the last
+// byte to be sent.
 func (b *buffer) readerEnded(failed bool) (released bool) {
 	b.update(func() { b.ended, b.failed, released = true, failed, b.released })
 	return released
@@ -66,8 +67,8 @@ func (b *buffer) isPassed() bool {
 	return b.passed
 }
 
-// fill reads the answer, using data as the ring buffer. Its total wait for the reader is at most the given limit. If the reader
-// falls behind, fill returns false, and the caller must store the result of b.unread.
+// fill reads the answer into the given ring buffer. While the buffer is full it waits for the next step to read, in total for at most the
+// given limit. If that step is too slow, fill returns false, and the caller must store the data that b.unread returns.
 func (b *buffer) fill(data []byte, from io.Reader, limit time.Duration) (filled bool, err error) {
 	b.update(func() { b.data = data })
 	timeout := streamTimeout

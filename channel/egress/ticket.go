@@ -23,7 +23,7 @@ type slot struct {
 	outlier bool // see Replica.End
 }
 
-// release frees the slot of a request that began at the given time, and completes its result.
+// release frees the concurrency slot of a request that began at the given time, and sets res.Busy and res.Waited.
 func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 	if s.pod != nil {
 		s.pod.End(HealthUnknown)

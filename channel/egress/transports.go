@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// A load balancer such as kube-proxy chooses a pod once per connection. Connections to URLs are therefore renewed, so that new
-// pods get work. Each renewal is another chance to reach a new pod, so cheap connections are renewed more often than TLS connections.
+// A load balancer such as kube-proxy chooses a pod once per connection, so a new pod gets work only from new connections. We therefore
+// replace connections at these intervals. TLS connections cost more to open, and are replaced less often.
 const (
 	renewLean = 5 * time.Second
 	renewFull = 10 * time.Second
@@ -65,7 +65,7 @@ func (e *endpoint) transport(once bool) *http.Transport {
 	return s.kept
 }
 
-// toServers returns a copy of t for servers that are dialed by their addresses, and have a certificate for the given name.
+// toServers returns a copy of t for dialing pods directly by address. It verifies their certificates against the given host name.
 func toServers(t *http.Transport, name string) *http.Transport {
 	t, dial := t.Clone(), t.DialContext
 	t.Proxy, t.TLSClientConfig = nil, cmp.Or(t.TLSClientConfig, new(tls.Config))

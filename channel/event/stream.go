@@ -61,7 +61,7 @@ func (r *base64Reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// plainText passes text that needs no escapes in a JSON string, such as base64, and fails on other bytes.
+// plainText is a reader that fails on any byte that would need escaping in a JSON string. Text such as base64 passes unchanged.
 type plainText struct{ src io.Reader }
 
 func (r *plainText) Read(p []byte) (int, error) {

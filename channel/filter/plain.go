@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Plain returns conditions that together are equivalent to f, and that a program without the expression
-// language can check. It returns false if f cannot be expressed that way, or needs too many conditions.
+// Plain converts f to a list of simple conditions that must all hold, so that a program without CESQL can evaluate the filter. It returns
+// false if f cannot be expressed that way, or needs too many conditions.
 func (f *Filter) Plain() (conditions []plain.Condition, ok bool) {
 	if f == nil {
 		return nil, true
@@ -59,8 +59,8 @@ func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 	return append(to, inner...), true
 }
 
-// Alone reports for each Filter whether no other Filter can match the same event, judging by the
-// types and sources that they require.
+// Alone reports, for each Filter, whether it is certain to be the only match for its events. It compares only the types and sources that
+// the Filters require.
 func (x *Index) Alone() []bool {
 	n, byType := 0, make(map[string]map[string]int) // number of Filters by type and source
 	for r, filters := range x.filters {

@@ -147,7 +147,8 @@ func (o *ordering) publish(n int) {
 	}
 }
 
-// join starts a consumer that acks each record in its own goroutine, after a short random delay. If frozen, it only receives.
+// join starts a consumer that acks each record in a new goroutine, after a short random delay. A frozen consumer receives but does not
+// ack.
 func (o *ordering) join(b backend.Backend, name string, frozen bool) *orderMember {
 	o.f.Helper()
 	m := &orderMember{name: name, frozen: frozen, sub: o.f.subscribe(b, o.log, "g", backend.Options{Window: 12})}

@@ -35,8 +35,8 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf calls b.DeleteIf, and checks that the result is wantGone. The callback that it passes calls the function "meanwhile",
-// and then returns the value of "drained".
+// deleteIf calls b.DeleteIf, and checks that it returns wantGone. When DeleteIf asks whether the log is drained, the test runs
+// meanwhile(), and then answers with the argument "drained".
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {

@@ -167,8 +167,8 @@ func restartKeepsAcks(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// restartKeepsOldest checks Lag.Oldest after a broker restart. Too recent a time would let payloads be deleted too early. Too old
-// a time is allowed, because the restart may lose acks.
+// restartKeepsOldest checks Lag.Oldest after a broker restart. The time must not move forward, or the payloads of unacked records could be
+// deleted. It may move backward, because the restart may lose acks.
 func restartKeepsOldest(f *fixture) {
 	f.needRestart()
 	b := f.connect()

@@ -279,8 +279,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	// A new group starts at the end of the log. The exception is a side log's owning group: its starts stay nil, which means the
-	// first record.
+	// A new group starts at the end of the log. But the group that owns a side log must get all of that log's records, so leave its start
+	// offsets nil, which means "from the beginning".
 	var starts []int64
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {

@@ -39,7 +39,8 @@ type assigner struct {
 	dirty, committing bool
 	committed         chan struct{} // closed when the commit in flight ends
 	waiters           []chan error  // notified once all acks received so far are committed
-	// Both are offsets of ack messages in the fleet (coordination) topic: the last one read, and the last one reported as committed.
+	// Other processes send us their acks through the fleet (coordination) topic. acksRead is the offset of the last such message that we
+	// have read. confirmed is the offset up to which we have told the senders that their acks are committed.
 	acksRead, confirmed int64
 	last                time.Time // time of the last commit
 
@@ -126,8 +127,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// Apply the queued acks before other processes' reports of their unacked records. A report may list a record that was acked
-	// since, and we would otherwise wait for that ack forever.
+	// Apply the acks that arrived during startup first, and only then the other processes' lists of unacked records. A list may name a
+	// record that has been acked since, and we would otherwise wait forever for a second ack.
 	for _, p := range a.early {
 		a.settle(p)
 	}

@@ -260,9 +260,9 @@ func (b *Backend) endGroups(ids []string, why error) {
 	}
 }
 
-// goneAfter is how long a topic must stay unknown before it counts as deleted, because starting or lagging brokers miss topics.
-// The wait restarts if our catalog topic cannot be found either. After the wait, every broker must confirm that the topic is
-// unknown.
+// goneAfter is how long a topic must stay unknown before it counts as deleted, because a starting or lagging broker may not know all
+// topics yet. If our catalog topic is unknown too, the broker is not ready, and the wait starts over. After the wait, every broker must
+// confirm that the topic is unknown.
 const goneAfter = 3 * time.Second
 
 // locate returns the broker that leads a partition, retrying indefinitely. It gives up and returns nil if over() is true, the

@@ -42,8 +42,8 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once the topic has lost its last records. Offsets are then reused, and a logEntry.Birth may lie beyond the
-	// topic's end.
+	// truncated is set once the catalog topic has lost its last records. Kafka then reuses their offsets, and the offset at which a log
+	// was created (logEntry.Birth) may be higher than the topic's end offset.
 	truncated bool
 	makers    makers
 }
@@ -82,7 +82,8 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
 	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence is a unique ID while DeleteIf blocks writes to the log, and "" otherwise. StaysSealed keeps the log sealed afterwards.
+	// Fence is a unique ID while DeleteIf blocks writes to the log, and "" otherwise. StaysSealed means that the log is also sealed
+	// permanently, and so must keep rejecting writes when that block ends.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
 	// Reopened is when Fence was last cleared.
@@ -339,7 +340,7 @@ func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (en
 	return ended
 }
 
-// tidy removes a name from k.logs if it has no entries left, and no deletion to remember.
+// tidy removes a log's name from k.logs if the catalog holds neither an entry nor a deletion record for that name.
 func (k *catalog) tidy(name string) {
 	if c := k.logs[name]; c != nil && len(c.live) == 0 && c.deleted < 0 {
 		delete(k.logs, name)

@@ -20,7 +20,7 @@ type grantReader struct {
 	demand  fetchDemand
 }
 
-// fetchDemand is the last request passed to a fetcher.
+// fetchDemand holds the arguments of the last call to Fetcher.Set: whether to fetch, from which offset, and how many bytes.
 type fetchDemand struct {
 	wants  bool
 	offset int64

@@ -67,7 +67,8 @@ func (g *localGroup) enroll(m *member) error {
 	return nil
 }
 
-// act performs the given duties, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
+// act performs the actions that g.role has asked for, and then enters or exits the group if necessary. The caller must hold peers.mu and
+// g.mu.
 func (g *localGroup) act(do duties) {
 	ps := g.b.peers
 	if do&doRetire != 0 {
@@ -113,8 +114,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	// As leader, stay in the group only if the assigner is still starting and has queued acks. An active assigner commits its
-	// acks even if we leave.
+	// We lead the group, but have no subscription. Stay only if acks are queued for an assigner that is still starting. Once the assigner
+	// has started, it commits its acks even if we leave the group.
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
@@ -170,7 +171,8 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	// Unblock whoever waits for us to exit the group, unless a queued exit message is going to notify g.exited anyway.
+	// Unblock the goroutine that waits for us to exit the group. Skip that if our exit message is already queued, because the message's
+	// sender will signal the same channel.
 	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}

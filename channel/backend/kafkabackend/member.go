@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It returns false while this process's heartbeat lease is expired, because renewing the lease
-// would not call wake. The caller then blocks in Receive, which does notice the renewal.
+// Rest implements backend.Rester. It returns false while delivery is suspended because this process's heartbeats are overdue (see
+// holdsLease). Nothing would call wake() when they resume, so the caller has to block in Receive, which does notice that.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()

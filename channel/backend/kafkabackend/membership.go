@@ -148,8 +148,8 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 }
 
-// expulsions applies only the expel messages in e. These count even if their sender has been removed. A process that is still
-// joining cannot know of that removal and applies them, so all others must too, to reach the same state.
+// expulsions applies only the expel messages in e, whose sender is no longer a peer. They cannot be ignored: a process that is still
+// joining does not know that the sender was removed, and applies them. All processes must reach the same state.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -175,7 +175,8 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. It also removes peers that have long been silent: the new peer never heard from them, and our views must match.
+// join adds a peer. It also removes peers that have long been silent. The new peer reads only recent messages and so does not know them,
+// and all processes must agree on the list of peers.
 //
 // Until we have read our own join message, join removes no peers: we cannot yet tell a real join from a late duplicate.
 func (r *membership) join(id, instance string) {
@@ -193,7 +194,7 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// This is our own join. The peer list is now complete, because we have read a message from every live peer.
+		// This is our own join message. The peer list is now complete: we began reading far enough back to hear from every live peer.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {

@@ -45,9 +45,9 @@ type otherGroup struct {
 	kind        string // its protocol type
 }
 
-// limitByOtherGroups lowers the deletion offsets in the given map, so that records which other programs have not read are kept.
-// If a group's position in a partition is unknown, that partition is removed from the map. It returns the topics where an unknown
-// position or an abandoned share group blocks deletion, and the first such reason as an error.
+// limitByOtherGroups protects the records that other programs have not read yet. The given map holds the offset up to which each partition
+// is to be deleted. Each offset is lowered to the slowest group's position, or removed if a position is unknown. The results are the
+// topics where an unknown position or an abandoned share group blocks deletion, and the first such reason.
 func (b *Backend) limitByOtherGroups(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	unsure = make(map[string]bool)
 	others, err := b.otherGroups(ctx)
@@ -244,8 +244,7 @@ func (g *otherGroup) describeNewer(ctx context.Context) ([]byte, error) {
 	description, err := g.coordinator.DescribeGroup(ctx, describeRequests[g.kind], g.id)
 	switch {
 	case errors.Is(err, transport.ErrNoSuchRequest), errors.Is(err, kafka.GroupIdNotFound):
-		// The group was just deleted. That also holds if the broker is too old for this request, as it then has no newer kinds of
-		// group.
+		// The group was just deleted. A broker that lacks this request has only classic groups, and the group was not among those.
 		return nil, nil
 	case errors.Is(err, kafka.TopicAuthorizationFailed):
 		return nil, errTopicsHidden

@@ -49,8 +49,8 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 	return first, partition
 }
 
-// remoteShare is the factor by which a subscriber's window shrinks for a partition that another process leads. Delivery between
-// processes is expensive: every process reads all such messages, and is already busy with its own partitions.
+// remoteShare divides a subscriber's window (its limit of unacked records) if another process leads the partition. Handing records to
+// another process is costly: it takes messages that every process must read, on top of serving its own partitions.
 const remoteShare = 16
 
 // remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.

@@ -175,7 +175,7 @@ func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transpor
 	return left, nil
 }
 
-// settledByAll finds the slowest group's offset in each of the log's partitions, and stores it in the map upto.
+// settledByAll finds, for each of the log's partitions, the offset up to which all groups have acked. It stores the offsets in "upto".
 func (b *Backend) settledByAll(ctx context.Context, l *logEntry, left map[transport.Partition]span, upto map[transport.Partition]int64) error {
 	of := make(map[transport.Partition]int64)
 	most := int32(0)

@@ -208,8 +208,8 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses reports whether a "too large" error comes from the tiny size limit that sealed the topic earlier, and not from the
-// record's size. If that limit is still set although the log is open again, stillRefuses restores the normal limit.
+// stillRefuses reports whether a "too large" error is left over from a temporary seal, rather than caused by the record's size. Sealing
+// gives the topic a tiny size limit. If the log is unsealed but its topic still has that limit, stillRefuses resets it.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false

@@ -138,7 +138,7 @@ func (k *retentionChecker) run() {
 	}
 }
 
-// complain logs, once, that settings cannot be read.
+// complain warns that the topics' retention settings cannot be read, unless that warning was already logged.
 func (k *retentionChecker) complain(err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

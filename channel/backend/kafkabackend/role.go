@@ -92,7 +92,8 @@ func (r *role) change(c *change) (do duties) {
 	return do | r.proceed()
 }
 
-// proceed returns doBegin or doGreet once their preconditions are met.
+// proceed returns the action that is now due after a change of leader, if any. The new leader starts assigning records (doBegin) once all
+// members have reported their unacked records. Any other member sends that report (doGreet).
 func (r *role) proceed() (do duties) {
 	if r.status != in && r.status != resigning || r.uncommitted > 0 {
 		return 0
@@ -108,8 +109,8 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether this process leads the group, and already did so as far as a message's sender knew. The argument
-// is the last offset that the sender had read.
+// isForThisTerm reports whether a message was meant for this process as the group's current leader. The argument is the last offset that
+// the sender had read, which shows whether the sender knew that we had become the leader.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
 // hello records that the given peer has reported its unacked records (msgHello), so the leader no longer waits for that peer.
@@ -156,7 +157,7 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset returns r to its initial state, outside the group, with the given new peer ID. Pending final commits are still counted.
+// reset returns r to its initial state, outside the group, with a new peer ID. It keeps only the count of unfinished offset commits.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }

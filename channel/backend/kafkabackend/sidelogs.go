@@ -114,7 +114,8 @@ func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool)
 	return holds, found
 }
 
-// noteSide adds e to k.sides, or removes it if "there" is false. That index avoids scanning all logs. The caller must hold k.mu.
+// noteSide adds the side log e to the index k.sides, or removes e if the flag is false. The index finds a log's side logs without a scan
+// of all logs. The caller must hold k.mu.
 func (k *catalog) noteSide(e *logEntry, there bool) {
 	if e == nil || e.Owner == nil {
 		return

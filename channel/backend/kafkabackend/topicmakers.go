@@ -35,7 +35,7 @@ func (m *makers) markAlive(process string) {
 	}
 }
 
-// note schedules a wake-up for the callers that wait for a change of the log. The caller must hold catalog.mu.
+// note records that a log's entry has changed, so that the next wakeWaiters wakes its watchers. The caller must hold catalog.mu.
 func (m *makers) note(log string) {
 	if changed := m.waiting[log]; changed != nil {
 		m.changed = append(m.changed, changed)

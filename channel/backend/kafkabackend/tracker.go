@@ -10,8 +10,8 @@ const (
 	settled              // acked, or there is no record at this offset
 )
 
-// tracker holds the delivery state of a partition's records for one group. All offsets below base are acked, and all offsets
-// beyond the end of the states slice are waiting.
+// tracker holds the delivery state of a partition's records for one group. It stores only a range of offsets, starting at the field
+// "base". Records before that range are acked, and records after it are still to be delivered.
 type tracker struct {
 	base   int64
 	states []state // states[begin+i] is the state of offset base+i

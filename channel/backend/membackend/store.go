@@ -32,7 +32,7 @@ type Store struct {
 	changed chan struct{}            // closed and replaced whenever waiters should look for a record again
 	resting map[*subscription]func() // pending wake callbacks from Rest
 
-	// lives counts the calls of Empty. lost maps each log that Empty wiped to the value of lives after that call.
+	// lives counts how often Store.Empty has wiped the store. lost maps each wiped log to the number of the wipe that removed it.
 	lives int
 	lost  map[string]int
 
@@ -270,7 +270,7 @@ func (s *Store) delivers(l *log, g *group, sub *subscription) bool {
 	return (!l.ordered || g.owner == nil || g.owner == sub) && g.next() != nil
 }
 
-// next returns the first record that nobody holds, or nil.
+// next returns the first unacked record that is not assigned to a subscription, or nil.
 func (g *group) next() *pending {
 	for ; g.free < len(g.pending); g.free++ {
 		if p := g.pending[g.free]; p.holder == nil {

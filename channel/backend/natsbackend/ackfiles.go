@@ -171,7 +171,7 @@ func (f *ackFile) write(b []byte, over bool) (err error) {
 	return err
 }
 
-// settled records that the server has processed the consumer's acks up to floor, and deletes files that are no longer needed.
+// settled records that the server has processed the consumer's acks up to the given sequence, and deletes files that are now obsolete.
 func (a *ackFiles) settled(consumer string, floor uint64) {
 	if a == nil {
 		return

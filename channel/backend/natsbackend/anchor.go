@@ -72,10 +72,11 @@ func (s *shard) anchor() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// Create the anchor's consumer once. With limits retention (Config.trims) the consumer is not needed, and must not be
-	// created: other processes would take it as a sign that an older release is running (olderprocesses.go).
+	// Create a consumer for the dummy messages, once. Skip that with limits retention (Config.trims), which needs no consumer. Only older
+	// releases create it there, so other processes would mistake us for an older release (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Mark the consumer as created before the request. Doing it afterwards could overwrite a reset by watchDeletions.
+		// Mark the consumer as created before creating it. If it is deleted right away, watchDeletions clears the mark, and setting the
+		// mark afterwards would hide that deletion.
 		s.anchorable.Store(life)
 		// The anchor needs a consumer, because interest retention drops messages that match none.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)

@@ -41,7 +41,7 @@ type Backend struct {
 	deliveries chan *nats.Msg
 	// large is a semaphore that limits concurrent fetches of records too large for a subscription's buffer.
 	large chan struct{}
-	// unanchored queues the shards that may need a new anchor message.
+	// unanchored queues the shards whose stream may need a new anchor (a dummy message; see anchor.go).
 	unanchored chan *shard
 
 	ctx     context.Context // canceled when the Backend is closed

@@ -86,7 +86,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	})
 }
 
-// browse calls show for each record of the log that has a sequence of at least "from" and lies beyond the position "after".
+// browse calls show() for each record of the log. It starts at the given sequence or after the given position, whichever is later.
 func (b *Backend) browse(ctx context.Context, e *entry, from uint64, after backend.Position, show func(*backend.Delivery) bool) error {
 	if after.Incarnation == e.Incarnation {
 		from = max(from, after.Offset+1)

@@ -184,8 +184,8 @@ func (c *catalog) lastSeen(log string) (entry, bool) {
 	return e, ok
 }
 
-// probable is a cheaper version of catalog.read. If the catalog was empty at startup, an uncached log is reported as deleted
-// without asking the broker. If that guess is wrong, a later write of the entry fails with errConflict.
+// probable is like catalog.read, but saves a request by guessing. If the catalog was empty at startup, it assumes that an uncached log
+// does not exist. A wrong guess is safe: the attempt to create the log's entry then fails with errConflict.
 func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	if _, seen := c.lastSeen(log); c.fresh.Load() && !seen {
 		return entry{Name: log, State: deleted}, nil
@@ -381,8 +381,8 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease. If we never held it, release instead remembers when the other holder's lease should expire, for
-// this process's next attempt to acquire it.
+// release gives up the lease. If we were still waiting for the lease, release saves the time at which the current holder's lease should
+// expire, so that our next attempt need not start the wait over.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

@@ -61,8 +61,9 @@ type Config struct {
 	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). Each namespace's
 	// default quota is then the account's remaining free space; see Backend.SetQuota. Setting Server has the same effect.
 	AccountLimits bool
-	// OwnStore declares that Sidestep itself deploys the NATS server. Backend.Room then reserves part of the storage for events
-	// in flight. Also, new consumers are announced to the replicas, and a stream's replica count is never lowered.
+	// OwnStore declares that Sidestep itself deploys the NATS server. This has three effects. Backend.Room reserves part of the storage
+	// for events in flight. A stream's replicas are told of each new consumer, so that they keep its records. And a stream's replica count
+	// is never lowered.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

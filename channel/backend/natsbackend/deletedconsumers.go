@@ -43,8 +43,9 @@ type knownConsumer struct {
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer records that a group's consumer exists. strangers is how many unknown consumers had been deleted before the caller
-// queried the server. If more have been deleted since, this consumer may be one of them, so it is flagged for another check.
+// sawConsumer records that a group's consumer exists. The last argument is the count of deletion notices for unknown consumers, read
+// before the caller queried the server. If the count has grown since, this consumer may just have been deleted, so it is flagged for
+// another check.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -71,8 +72,8 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt flags a consumer as possibly deleted, so that Publish checks it first. Set lost to true if the deletion is certain. doubt
-// returns true only the first time that lost is true, so that the loss is logged once.
+// doubt flags a consumer as possibly deleted, so that Publish checks it first. Pass lost=true if the deletion is certain. The result is
+// true only for the first such certain report, so that the caller logs the loss once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -12,7 +12,8 @@ import (
 // subscriber of an ordered log would then wait for a redelivery that never comes. The server does not say which sequences are
 // pending, so after a timeout the subscriber acks every delivered sequence that holds no record of the log.
 
-// maxBlindAcks limits the acks per call of advance(), which acks all of the possibly many sequences between two records of a log.
+// maxBlindAcks limits the acks that one call of deletedSearch.advance sends. That method acks every sequence between two records of a log,
+// and the gap can be large, because logs share a stream.
 const maxBlindAcks = 16 << 10
 
 // deletedSearch finds and acks deleted records that a consumer still counts as pending. It scans from the ack floor upwards.

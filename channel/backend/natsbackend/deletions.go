@@ -105,9 +105,9 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the sequence numbers that still hold the given records. They must be verified, because a stream that lost
-// data reuses its numbers. To save requests, a record is trusted if it is at most a second older than a verified record: no
-// cluster loses data and recovers that quickly.
+// sequencesOf returns the sequence numbers of the given records that still exist. It checks with the server, because a stream that lost
+// data reuses the numbers for other records. One successful check also covers the records stored in the second before the checked record,
+// since no cluster loses data and recovers within a second.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

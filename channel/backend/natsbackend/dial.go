@@ -104,8 +104,8 @@ func (d *dialer) open(network, address string, secured bool, limit time.Duration
 	return nil, err
 }
 
-// renewKey gives the library the public key of the file's current seed. The library reads the seed
-// again for each connection, but not the public key.
+// renewKey updates the NATS client's public NKey, in case the seed in Config.NKeyFile was rotated. The client rereads the seed for each
+// connection, but would keep the old public key.
 func (d *dialer) renewKey() error {
 	conn := d.conn.Load()
 	if d.config.NKeyFile == "" || conn == nil {

@@ -62,9 +62,9 @@ func (c *catalog) renew(ctx context.Context) error {
 	return nil
 }
 
-// foundedAt returns when the stream count was written to a replicated catalog. If that time changes, the catalog was recreated.
-// The creation time of the catalog's stream is no substitute: if two processes create the stream at once, the cluster's nodes may
-// report different times.
+// foundedAt returns a timestamp that changes only when a replicated catalog is recreated. It is the time of the entry that holds the
+// stream count, which is written once. The stream's own creation time is unreliable: if two processes create the stream at once, the
+// cluster's nodes may report different times.
 func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil

@@ -51,7 +51,8 @@ var advice = map[int]string{
 // temporary, so a starting process should wait. It wraps backend.ErrUnavailable.
 var ErrNoLeader = fmt.Errorf("%w", backend.ErrUnavailable)
 
-// errDisconnected replaces "outbound buffer limit exceeded". Our NATS client has no buffer, so it returns that error in any outage.
+// errDisconnected replaces the NATS client's misleading "outbound buffer limit exceeded". We turn off the client's reconnect buffer, so
+// that error only means that the connection is down.
 var errDisconnected = fmt.Errorf("no connection to NATS: %w", backend.ErrUnavailable)
 
 // errManyRecords means that a log has reached its stream's per-subject message limit.

@@ -88,7 +88,7 @@ func (g *giving) remove(address string) {
 // Give implements backend.Giver.
 func (m *member) Give(d *backend.Delivery, address string) bool {
 	h, ok := d.Token.(*holding)
-	// The address must end in this log's incarnation. A record moved here from another broker carries an address that is invalid here.
+	// Accept only addresses that end in this log's unique ID. A record copied from another broker may name a subscriber of that broker.
 	if !ok || h.m != m || !isAddress(address) || !strings.HasSuffix(address, "."+string(m.entry.Incarnation)) {
 		return false
 	}

@@ -60,8 +60,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// Create the missing stream by adding its placeholder (anchor) subject. Leave the log's own subject for Publish to add,
-		// because Publish knows not to do so while DeleteIf has sealed the log.
+		// The stream is missing, and adding any subject creates it. Add the subject for dummy messages. Adding the log's own subject could
+		// reopen a log that DeleteIf has sealed, so leave that to Publish, which checks first.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}

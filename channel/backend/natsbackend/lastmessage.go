@@ -20,7 +20,8 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is an age limit: if a stream ends in an older record, the publisher died before appending the dummy message.
+// abandoned is how long a record may be a stream's last message before we assume that its publisher died. A live publisher would have
+// appended a dummy message by then.
 const abandoned = 10 * time.Second
 
 // secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.

@@ -66,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a log is expected to get few records (Log.Quiet). If Config.LateGroups is off, the receiver is nil and
-// the result is true, because only quiet logs then have their subject added lazily.
+// isQuiet reports whether a log is expected to get few records (Log.Quiet). A nil receiver (Config.LateGroups is off) returns true:
+// callers ask only about logs whose subject was not added at creation, and without that option all such logs are quiet.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true

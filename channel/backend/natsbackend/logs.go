@@ -133,7 +133,7 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog implements DeleteLog. If the parameter "of" is set, log is deleted only if it is a side log of that incarnation.
+// deleteLog implements DeleteLog. If an incarnation is given, it deletes only a side log whose main log has that incarnation.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)

@@ -60,8 +60,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote creates, if it is missing, the catalog entry that says until when an older release may be running. If there are
-// streams but no entry, an older release created them. That release is then assumed to run for another olderHold.
+// ensureOlderNote makes sure that the catalog has the entry that says until when an older release may be running. If the entry is missing
+// although streams exist, an older release created the streams. We then assume that it runs for b.olderHold() longer.
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -83,9 +83,9 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder detects processes of an older release and records them in the catalog. The pending flag says that a stream's
-// retention is about to change. Idle processes matter only then, so only then does findOlder also look for them among the
-// server's connections.
+// findOlder detects processes of an older release, and records that in the catalog. An active process is recognized by a consumer that
+// only older releases create. An idle process shows up only in the server's list of connections. That list is checked only if pending is
+// true, meaning that a stream's retention is about to change, because idle processes do not matter otherwise.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())

@@ -30,9 +30,9 @@ type order struct {
 	term  atomic.Uint64
 	// last is the consumer sequence of the last delivery. A gap means that a delivery was lost. Guarded by member.mu.
 	last uint64
-	// counted is how many unacked records were present and missing when recovery last counted them. Guarded by member.mu.
+	// counted is the latest count, made during recovery, of the unacked records that we have and lack. Guarded by member.mu.
 	counted recordCount
-	// changes counts deliveries and suspected losses. Either one makes the broker's last count of unacked records stale.
+	// changes counts deliveries and suspected losses. If it grows while we ask the broker for its unacked count, the answer is stale.
 	changes atomic.Uint64
 	wakeup  chan struct{}
 	share   share
@@ -238,9 +238,9 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// If the number of missing records fell by more than the number that arrived, a former leader has belatedly acked some
-	// records. We may have buffered copies of the acked records, and would count them in place of records that are still missing.
-	// So nack the whole buffer: the broker redelivers only records that are really unacked.
+	// Check whether the previous leader has acked records since our last count. The sign is that fewer records are missing than our new
+	// arrivals explain. Our buffer may then hold copies of acked records, which would make our count look complete too early. So nack the
+	// whole buffer: the broker redelivers only records that are really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)

@@ -21,7 +21,8 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is the age up to which any process announces a new consumer to the replicas, in case its creator did not.
+	// markedWithin is how long a consumer counts as new. Every process that finds a new consumer announces it to the stream's replicas
+	// (see markConsumer), in case the consumer's creator failed to.
 	markedWithin = 10 * time.Minute
 )
 
@@ -71,8 +72,8 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		// Succeed without the marker. A full store accepts no records, so none can be lost, and it needs this consumer to free
-		// space.
+		// The store is too full for the marker. Succeed anyway, because space is freed only if this consumer can read and ack. That is
+		// safe: a full store accepts no new records that a replica could drop.
 		return nil
 	}
 	return err

@@ -75,9 +75,9 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend deducts from d.credit the bytes that arrived or that the broker reported as unused. When the credit reaches zero, the
-// open requests count as ended, because the broker sends no notice when a byte limit is used up exactly. The credit is one total
-// for all requests, because a record does not say which request it answers.
+// spend deducts bytes from d.credit, the total that the broker may still send. Call it for bytes received, and for bytes that the broker
+// reports as unused. At zero, the open pull requests are treated as ended, because the broker sends no notice when a byte limit is met
+// exactly. We cannot count per request, because a record does not say which request it answers.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -225,8 +225,8 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge releases the Backend.large slots of large records that have sat in the buffer since its previous call, as happens
-// after a canceled Receive. For an unordered log it also nacks those records. m.mu must be held.
+// returnLarge handles large records that nobody has received since its previous call, as happens after a canceled Receive. It frees their
+// slots in the semaphore Backend.large. For an unordered log it also nacks the records. m.mu must be held.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -264,7 +264,8 @@ func (m *member) pull(p pull) bool {
 	case m.b.config.Server != nil:
 		heartbeat *= 2 // fewer heartbeats suffice: an embedded server stalls only when this process does
 	case m.order != nil:
-		// Expire early, so that a suspended process cannot take redeliveries away from the next leader.
+		// Make the request expire before our lease does. If this process hangs, the request would otherwise keep drawing records that the
+		// next leader needs.
 		expires = min(expires, m.order.lease.ttl/2)
 		if expires < 2*heartbeat {
 			heartbeat = 0 // use no heartbeat: the broker rejects an interval above half the expiry
@@ -310,7 +311,8 @@ func (m *member) status(msg *nats.Msg) {
 		return
 	}
 	undelivered, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
-	// Expect no more records for this request if the broker gives no count, or if there are no replicas to delay them.
+	// With replicas, this status message can overtake the request's last records, and the count tells us how many to wait for. Without
+	// replicas, or without a count, wait for none.
 	if err != nil || m.b.config.Replicas == 1 {
 		undelivered = math.MaxInt
 	}

@@ -51,9 +51,9 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll runs after a purge, and rewrites the catalog entries of all logs that this process has used or listed. It is given
-// the catalog's generation from before the purge. If the generation has changed, the whole catalog was replaced, and restoreAll
-// does nothing.
+// restoreAll runs after the catalog was purged, and rewrites the entries of all logs that this process has used or listed. The argument is
+// the generation counter catalog.life from before the purge. If that counter has changed, the catalog's stream was replaced rather than
+// purged, and restoreAll does nothing.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {

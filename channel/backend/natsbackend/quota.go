@@ -24,7 +24,7 @@ const (
 	quotaTick = 250 * time.Millisecond
 	// quotaInterval is how often usage is recomputed when little is being written.
 	quotaInterval = 5 * time.Second
-	// To limit its cost, each computation of usage is followed by a pause of quotaShare times its duration, at most quotaPause.
+	// Computing the usage is costly, so each run is followed by a pause of min(quotaShare * the run's duration, quotaPause).
 	quotaShare = 20
 	quotaPause = time.Minute
 	// Usage is recomputed early when the free space has shrunk by 1/quotaStep since the last computation.

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// fewAcks is a threshold. With this many remembered acks, we ask the server which ones it has processed. With fewer, they
-	// just expire by age.
+	// fewAcks is the number of remembered acks at which we start to ask the server which acks it has processed. Below that number, acks
+	// are simply forgotten after a while.
 	fewAcks = 256
 	// maxRecentAcks is the maximum number of records in one generation of recentAcks.
 	maxRecentAcks = 1 << 19
@@ -41,7 +41,7 @@ func (r *recentAcks) has(m *metadata) bool {
 
 func (r *recentAcks) len() int { return len(r.young) + len(r.old) }
 
-// turn drops the old acks and makes the young ones old, so an ack is forgotten after two calls.
+// turn starts a new generation of acks and drops the oldest, so an ack is forgotten after two calls.
 func (r *recentAcks) turn() { r.young, r.old = nil, r.young }
 
 // settled forgets the acks up to the server's ack floor.

@@ -54,7 +54,7 @@ func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig
 		config.Retention = is.Config.Retention
 	}
 	if config.Retention == jetstream.InterestPolicy {
-		// Add no replicas. A new replica would receive the records before the consumers, and drop the records.
+		// Add no replicas under interest retention. A new replica gets the records before it knows their consumers, and would drop them.
 		config.Replicas = min(config.Replicas, is.Config.Replicas)
 	}
 	return nil

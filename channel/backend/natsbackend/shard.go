@@ -276,18 +276,18 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	return err
 }
 
-// Changing a stream's subject list is expensive, so a change for one log also adds the subjects of logs that may need them later.
-// One change may multiply the list's length by othersTimes, up to maxOthers subjects, and may always lengthen it by a quarter.
-// othersWithin limits the time spent checking that those logs still accept records.
+// Changing a stream's subject list is expensive, so a change for one log also adds the subjects of logs that may need them later. In one
+// change, a list of n subjects may grow to min(othersTimes*n, maxOthers), or by a quarter if that is more. othersWithin limits the time
+// spent checking that those logs still accept records.
 const (
 	othersTimes  = 4
 	maxOthers    = 400
 	othersWithin = time.Second
 )
 
-// addOthers adds the subjects of the shard's other live logs to subjects, to save later changes to the stream. Logs that expect
-// few records are included only if quiet is true. A subject that was just removed cannot come back this way: the caller has
-// locked the list, and a log is marked as sealed or deleted before its subject is removed.
+// addOthers adds the subjects of the shard's other live logs to the given set, to save later updates of the stream. Logs that expect few
+// records are included only if the flag is true. This cannot reopen a sealed or deleted log: such a log is marked in the catalog before
+// its subject is removed, and we check that mark while the caller has the subject list locked.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
 	limit := max(min(othersTimes*n, maxOthers), n+n/4)

@@ -26,7 +26,7 @@ import (
 const (
 	// spreadPoll is how often the list of processes is read.
 	spreadPoll = 2 * time.Second
-	// otherTurns is how many polls a process waits for a partition's assigned process to take the lease, before it tries itself.
+	// otherTurns is how many polls we leave a partition's lease to the process that it is assigned to, before we try to take it.
 	otherTurns = 10
 	// standInFor is the minimum time that a process leads a partition after the assigned process has failed to take the lease.
 	standInFor = 2 * time.Second
@@ -141,9 +141,9 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether the leader should hand its partition to the assigned process. A leader that took over because that
-// process did not respond first keeps the partition for standInFor. Otherwise it would yield at once, and nobody would deliver
-// records.
+// mayYield reports whether we should hand a partition that we lead to the process that it is assigned to. If we took over because that
+// process did not respond, we keep the partition for a minimum time (standInFor). Otherwise we would hand it straight back, and nobody
+// would deliver its records.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)

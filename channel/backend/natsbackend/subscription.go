@@ -55,7 +55,7 @@ type member struct {
 	waiting    int    // number of blocked Receive calls, plus one if resting is set
 	resting    func() // the function passed to Rest, or nil
 	verifying  bool   // a check that the consumer still exists is in flight
-	// unproven is when the inbox was created. It is reset to zero when the first message arrives.
+	// unproven is when the inbox was created, or zero once a message has arrived there and shown that the consumer exists.
 	unproven time.Time
 	order    *order // nil unless the log is ordered
 	address  string // set by the first call to Address
@@ -240,7 +240,8 @@ func (h *holding) delivery() *backend.Delivery {
 		Token:       h,
 	}
 	if err := decodeMessage(h.msg.Data, h.msg.Subject[0] == marker, &d.Record); err != nil {
-		// Return the raw bytes for the caller to reject. Otherwise the record would be redelivered forever.
+		// Deliver the undecodable record as raw bytes, so that the caller can reject and ack it. If skipped, it would be redelivered
+		// forever.
 		h.m.b.config.Logger.Error("a record on the log cannot be read",
 			"log", h.m.entry.Name, "offset", d.Offset, "error", err)
 		d.Record = backend.Record{Data: h.msg.Data}

@@ -115,7 +115,7 @@ func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Ti
 	return found
 }
 
-// ackFloor returns the sequence up to which a consumer needs no record.
+// ackFloor returns the stream sequence up to which a consumer is done: each record was acked, or precedes the consumer's start.
 func ackFloor(c *jetstream.ConsumerInfo) uint64 {
 	floor := max(c.AckFloor.Stream, max(c.Config.OptStartSeq, 1)-1)
 	if c.NumAckPending == 0 && !lacksPending(c) {

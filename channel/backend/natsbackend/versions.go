@@ -95,7 +95,7 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	if m.Sequence == o.revision {
 		return m.Sequence
 	}
-	// Count the TTL on the local clock, starting now. That is safe, because the lease's holder started counting earlier.
+	// Start timing the TTL now, on the local clock. The holder renewed the lease before now, so our timer cannot run out too early.
 	ttl, err := time.ParseDuration(m.Header.Get(ttlHeader))
 	if err != nil {
 		return 0
@@ -104,9 +104,9 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	return 0
 }
 
-// watchedLeases remembers when other processes' leases are due to expire. Detecting an expiry takes a full TTL of watching, but a
-// subscription that trims or moves a log does not live that long. So each subscription stores its observations here, and the next
-// one continues from them.
+// watchedLeases remembers when other processes' leases are due to expire. A lease counts as expired only after we have seen it unrenewed
+// for a full TTL. A subscription that trims or moves a log does not live that long, so it saves the deadline here for the next
+// subscription.
 type watchedLeases struct{ bySubject sync.Map }
 
 // watchedFor is how long a lease is remembered if nobody asks for it again.

@@ -28,9 +28,8 @@ type Move struct {
 	// Purpose names the side log of To that receives the records of From.Log. If it is "", they go to To.Log itself. In that case
 	// To.Log must have been created for this move, and must not be read until the move is done.
 	Purpose string
-	// Growing means that From.Log still receives new records. The move then has a cutoff: the time when it moved its first
-	// record. Records stored later are not meant for the group, and are acked without being moved. Growing requires an empty
-	// Purpose.
+	// Growing means that From.Log still receives new records, which are not meant for this group. Only the records stored before the first
+	// record was moved are then moved. Later records are just acked. If Growing is set, Purpose must be "".
 	Growing bool
 }
 

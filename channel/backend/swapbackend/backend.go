@@ -22,9 +22,9 @@ type Config struct {
 	// Copying is called before a record is copied to another backend, which treats it as newly stored. If Copying fails, the copy
 	// is retried later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left asks the broker whether a log is moving, or has moved, away from the named backend. Left must start to return true
-	// before the log is sealed there. Set Left only if processes move logs without coordinating. If it is set, Backend.Step also
-	// seals each side log before checking that the side log is empty and deleting it.
+	// Left is a callback that asks the broker whether a log is moving, or has moved, away from the named backend. It must already return
+	// true by the time the log is sealed there. It is needed only if processes move logs without coordinating. Setting it also makes
+	// Backend.Step seal each side log before checking that the side log is empty and deleting it.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -191,9 +191,9 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold returns a log's placement and increments its publisher count, which the caller must decrement. The count makes a move wait
-// for publishes in flight (see Joined). Without it, if the log moved away and back, a slow Publish could store its record ahead
-// of older records on another backend.
+// hold returns the backends of a log (its placement), and counts the caller as a publish in flight. The caller must decrement that count
+// when done. A move waits for these publishes (see Joined). Otherwise the log could move away and back during a slow Publish, whose record
+// could then overtake older records on another backend.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()

@@ -54,8 +54,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the backends that a resumed browse can skip, because they are older than the backend with the given
-// position. It fails if any of the log's backends does not support browsing.
+// membersBefore returns the backends that a browse has already finished if it resumes at the given position. Backends are browsed oldest
+// first. It fails if any of the log's backends does not support browsing.
 func (b *Backend) membersBefore(ctx context.Context, log, group string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

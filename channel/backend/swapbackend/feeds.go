@@ -101,9 +101,9 @@ func (s *subscription) aside() bool { return isAside(s.log) }
 // isAside reports whether log is a side log other than a partition.
 func isAside(log string) bool { return backend.MainLog(log) != log && !backend.IsPartition(log) }
 
-// open returns the underlying subscription on the named backend, subscribing if necessary. Set the flag if the log has moved away
-// from that backend. A missing group then yields nil and no error: the group was created after the move, and has no records
-// there.
+// open returns the underlying subscription on the named backend, subscribing if necessary. Pass former=true if the log has moved away from
+// that backend. If the group is missing there, open then returns nil, nil: the group was created after the move, so that backend has no
+// records for it.
 func (s *subscription) open(ctx context.Context, member string, former bool) (*feed, error) {
 	for _, f := range *s.feeds.Load() {
 		if f.member == member {

@@ -72,8 +72,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release deletes the log from its oldest former backend once all records there are acked, and returns the updated placement. The
-// side logs are moved first, because an ordered log's reader may need an entire side log before it can ack anything.
+// release deletes the log from the oldest backend that it has left, once all records there are acked. It returns p without that backend.
+// Side logs are moved first, because an ordered log's reader may need an entire side log before it can ack anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(backend.ConfirmEmpty(ctx), l.Name, oldest); err != nil || !carried {
@@ -82,7 +82,7 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	if drained, err := b.Drained(ctx, l.Name, groups, oldest); err != nil || !drained {
 		return p, err
 	}
-	// Ask for the costly confirmation only now that all groups seem to be drained.
+	// All groups seem to be drained. Check again in a way that rules out a stale replica, which is too costly to do on every call.
 	if drained, err := b.Drained(backend.ConfirmEmpty(ctx), l.Name, groups, oldest); err != nil || !drained {
 		return p, err
 	}
@@ -93,7 +93,7 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	return p, nil
 }
 
-// deleteFormer deletes a drained log from a former backend, unless another process has since created a side log there.
+// deleteFormer deletes a drained log from a backend that it has left, unless another process has since created a side log there.
 func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
 	if b.hasLeft == nil {
 		return true, b.Forget(ctx, log, member)

@@ -70,8 +70,8 @@ func (p Place) Equal(q Place) bool {
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check rejects a placement that names a backend twice, or names an unknown one. As an exception, an unordered log may have
-// unknown backends in Former, since that delays only the records stored there.
+// check returns an error if p names a backend twice, or names an unknown backend. As an exception, an unordered log may name an unknown
+// backend that it has moved away from (p.Former): the records there have to wait, but they block no others.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

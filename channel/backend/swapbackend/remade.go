@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A stalled process can recreate a log on the log's former backend, because no broker can check and create atomically. Records
-// stored there would never be read. So after any call that may have created a log, a publish succeeds only if Config.Left then
-// returns false. A false result proves that no move has sealed the log yet, so any move will find the record.
+// A stalled process can recreate a log on a backend that the log has left, because no broker can check and create atomically. Records
+// stored there would never be read. So after any call that may have created a log, Publish stores its record and then asks Config.Left
+// whether the log has moved. It succeeds only if not: no move has sealed the log yet, so any move will find the record.
 
 // doubt tracks whether a log may have been recreated on a backend after moving away from it. The zero value means "maybe".
 type doubt struct {

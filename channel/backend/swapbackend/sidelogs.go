@@ -122,7 +122,7 @@ func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	return backend.EnsureSideLog(ctx, m, side)
 }
 
-// carrySideLogs moves a log's side logs off a former backend by copying and then deleting them. It reports whether it has finished.
+// carrySideLogs copies a log's side logs from a backend that the log has left, and deletes them there. It reports whether it is done.
 func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done bool, err error) {
 	logs, err := b.sideLogsOn(ctx, member, log)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -141,7 +141,7 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 		if main != log {
 			continue
 		}
-		// Create a flag log on the new backend explicitly. It is always empty, so copying its records would not create it.
+		// Some side logs stay empty, and act as a flag just by existing. Create these on the new backend now, as no copied record will.
 		if strings.HasPrefix(purpose, backend.FlagPrefix) {
 			if err := b.ensureAtHome(ctx, side); err != nil {
 				return false, err

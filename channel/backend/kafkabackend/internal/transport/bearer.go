@@ -44,9 +44,9 @@ func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error)
 	return true, nil, nil
 }
 
-// drop discards the cached token after the broker has rejected the given login message, and reports whether to retry the login. A
-// retry helps if the token was reused, as it may have expired or been revoked. If a fresh token was rejected, the next would be
-// too.
+// drop discards the cached token after the broker has rejected the given login message, and reports whether to retry with a new token. A
+// retry helps if the token came from the cache, as it may have expired or been revoked. If the token was newly issued, the broker would
+// reject another new token too.
 func (m *bearer) drop(shown []byte) bool {
 	if m == nil || m.login.TokenURL == "" {
 		return false

@@ -435,8 +435,8 @@ func (c *Cluster) ForgetCoordinator(group string) {
 	delete(c.coordinators, group)
 }
 
-// Retry calls the given function, and retries while the error says that another broker is responsible or that the cluster is busy
-// with a change.
+// Retry calls the given function, and retries with backoff on transient errors, such as a leader change. Before each retry it drops the
+// topic's cached metadata.
 func (c *Cluster) Retry(ctx context.Context, topic string, do func() error) error {
 	err := do()
 	if err == nil || !Retriable(err) {

@@ -40,8 +40,8 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is how many readers lane 0 may have before active readers are sent to other lanes. Active readers would make
-	// lane 0's poll return often. That is costly, because the broker scans all of a poll's partitions for every response.
+	// idleLaneLimit is how many partition readers the first fetch loop (lane 0) may have before it is reserved for idle readers. A busy
+	// reader makes the long poll return often, and the broker scans all of a poll's partitions for every response.
 	idleLaneLimit = 128
 )
 

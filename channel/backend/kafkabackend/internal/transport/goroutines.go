@@ -9,8 +9,8 @@ type Goroutines struct {
 	wg     sync.WaitGroup
 }
 
-// Go runs the given function in a goroutine that Close waits for. After Close, the function still runs, so that it can tell a
-// late caller that the backend is closed, but nothing waits for it.
+// Go runs the given function in a goroutine that Close waits for. If Close was already called, the function runs anyway, but untracked:
+// somebody may be waiting for its result, and must learn that the backend is closed.
 func (c *Goroutines) Go(do func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -91,7 +91,7 @@ func (c *Cluster) askOffsets(requests []*offsetLookup) {
 	}
 }
 
-// lookFor looks up all unknown topics at once, and returns the errors by topic.
+// lookFor fetches, in one batch, the metadata of the requested topics that are not cached. It returns the errors by topic.
 func (c *Cluster) lookFor(requests []*offsetLookup) map[string]error {
 	looks := make(map[string]*topicLookup)
 	for _, w := range requests {

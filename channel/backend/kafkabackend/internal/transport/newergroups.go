@@ -51,7 +51,7 @@ func (b *Broker) ShareGroupOffsets(ctx context.Context, group string) (at map[Pa
 	return at, errors.Join(err, refused)
 }
 
-// oneGroup returns the beginning of a request about one group.
+// oneGroup encodes the start of a request body: an array of length 1, and the group's name.
 func oneGroup(group string) []byte {
 	b := binary.AppendUvarint([]byte{2}, uint64(len(group)+1))
 	return append(b, group...)

@@ -71,7 +71,7 @@ func (t *TopicReader) sync() error {
 	t.mu.Unlock()
 	end, err := t.c.Offsets(t.c.life, Latest, t.Partition)
 	if err == nil && id != (TopicID{}) {
-		// Fetch the ID after the offset: an unchanged ID then proves that the offset belongs to the same topic.
+		// Fetch the topic's ID after its end offset. If the ID is unchanged, the offset cannot come from a recreated topic.
 		var now TopicID
 		if now, err = t.c.topicID(t.c.life, t.Partition); err == nil && now != id {
 			err = errReplaced
@@ -276,7 +276,8 @@ func (t *TopicReader) outOfRange(ctx context.Context) error {
 	return err
 }
 
-// take applies the fetched records. It wakes waiting goroutines once per batch, so that their next requests can be batched too.
+// take applies the fetched records. Waiting goroutines are woken after each batch rather than each record. They then resume together, and
+// their next requests can share a batch.
 func (t *TopicReader) take(records []byte) error {
 	next := t.Position()
 	r := ReadBatches(records)

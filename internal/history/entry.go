@@ -153,7 +153,8 @@ type Step struct {
 	Took time.Duration `json:"tookNs,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
-	// Times merges repeated Task steps, as in a loop: it counts the task's starts since the last non-Task step. Zero means once.
+	// Times is how often the task started, with 0 meaning once. In a series of steps of kind Task, as in a loop, all starts of the same
+	// task are merged into one Step.
 	Times int `json:"times,omitempty"`
 	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`

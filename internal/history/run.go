@@ -67,8 +67,8 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if history has both.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	// The run's first entry sets Type, so a Type shows that history has the start. A run that began inside a pod has no Type, so
-	// any call counts as a start too, except in workflows.
+	// Only a run's first entry sets Type, so history has the start if Type is set. A run that began inside a pod never gets a Type. So
+	// unless the flow is a workflow, also assume that history has the start if it has any call.
 	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }

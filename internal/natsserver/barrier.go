@@ -227,8 +227,8 @@ type clusterView struct {
 	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader asks the cluster's leader for the stream's consumers. Given nil, it returns them as a new view. Given an earlier
-// view, it returns that view without the consumers that have been deleted since.
+// askLeader asks the cluster's leader for the stream's consumers. If "known" is nil, it returns them as a new view. Otherwise it only
+// removes the consumers that no longer exist from that view. If the request fails, the view is returned unchanged.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // Time out early, as a cluster without a leader never answers.
 	defer cancel()

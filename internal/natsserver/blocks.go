@@ -73,9 +73,9 @@ func (b *blocks) mayShare() bool {
 	return b.mayShareLocked()
 }
 
-// mayShareLocked reports whether the stream can safely share syncs. Sharing is unsafe if a new message evicts an old one, as in
-// the catalog, because the removal could reach the disk first. It is also unsafe with atomic batches, which change the sync mode
-// themselves.
+// mayShareLocked reports whether several of the stream's writes can safely share one fsync. That is unsafe if a new message evicts an old
+// one, as in the catalog: the removal could reach the disk first, and a power failure would lose both messages. It is also unsafe with
+// atomic batches, which change the sync mode themselves.
 func (b *blocks) mayShareLocked() bool {
 	c := b.config
 	return b.options.SyncAlways && !b.options.AsyncFlush && c.Replicas == 1 && !c.AllowAtomicPublish &&
@@ -99,7 +99,8 @@ func (b *blocks) takeOver() {
 	}
 	b.shared = true
 	if notify := *b.stored; b.config.AllowRollup && notify != nil {
-		// Sync the new message before a rollup removes the subject's previous one, such as an object's metadata.
+		// A rollup message, such as an object's new metadata, removes its subject's previous message. Sync the new message first, so that
+		// a power failure cannot lose both.
 		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
 			if messages > 0 && b.store.SubjectsTotals(subject)[subject] > 1 {
 				_, _ = b.sync(false) // Ignoring the error is safe: after a failed sync, the stream removes nothing.

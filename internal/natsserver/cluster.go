@@ -54,8 +54,8 @@ func applies(node server.RaftNode) bool {
 	return field(queue, "elts").Len() > 0 || atomic.LoadInt64(pointer[int64](queue, "inprogress")) > 0
 }
 
-// consumersOf returns the creation time of each consumer of the named stream on s. The result "drops" is true if messages without
-// a consumer may be discarded.
+// consumersOf returns the creation time of each consumer of the named stream on s. "drops" is true if the stream is unknown or has
+// interest retention, which discards the messages that match no consumer.
 func consumersOf(s *server.Server, name string) (created map[string]int64, drops bool) {
 	var stream reflect.Value
 	readLocked(accountStreams(s), func(js reflect.Value) {

@@ -34,8 +34,8 @@ const (
 	refused     = 2
 )
 
-// A message is synced at once, without batching, if the stream was idle for n times the duration of the last sync. n is the
-// number of messages in that sync, because a large batch suggests that more will follow. longestPause is the maximum n.
+// A message is synced at once, without batching, if its stream has been idle for long enough. That idle time is the last sync's duration
+// times the number of messages in it, because a large batch suggests that more will follow. longestPause caps the multiplier.
 const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
@@ -140,8 +140,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered moves the deliveries of already synced messages from g.held to the given slice, so that they need not wait for
-// another sync. The only entries in g.held that a delivery may overtake are publish confirmations.
+// takeCovered moves the deliveries of already synced messages from g.held to the given slice, so that they need not wait for another sync.
+// A delivery may overtake publish confirmations, but any other waiting entry blocks the deliveries behind it.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {

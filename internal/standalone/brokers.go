@@ -62,7 +62,7 @@ type brokers struct {
 	// specs maps the ID of every backend that may store a log to its backends.Spec. Entries are never deleted, because a log that
 	// is being moved may still need a backend that is no longer configured.
 	specs sync.Map
-	// absent lists the IDs of former backends that could not be opened at startup. Only open and run use it.
+	// absent lists the IDs of previously used backends that could not be opened at startup. Only brokers.open and brokers.run use it.
 	absent                  []string
 	unreachable, formerDown atomic.Bool
 	// pinned is the ID of the backend whose server also stores payloads, or nil. That backend is never closed as unused.
@@ -98,7 +98,7 @@ func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *
 func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	if err := b.openWanted(ctx); err != nil {
-		// Stay on the former backends while a new backend is down, as a running process does.
+		// If a newly configured backend is down, start with the previous backends. A running process would keep using them too.
 		former := b.state.withFormerBackends(c)
 		if former == nil || !errors.Is(err, backend.ErrUnavailable) || b.activate(ctx, former) != nil {
 			return err
@@ -110,8 +110,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// Fail if the log cannot do without this backend. An unordered log can start while a former backend is down, because
-			// new events are allowed to overtake the events stored there.
+			// Fail if one of the log's backends cannot be opened. The exception is an unordered log whose previous backend is down,
+			// because new events are allowed to overtake the events stored there.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}

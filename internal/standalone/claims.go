@@ -82,7 +82,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		},
 	}
 	p.claims, err = payloadstores.Open(ctx, url, config)
-	// Stay on the former store while the new store is down, as a running process does. p.follow tries again.
+	// If a newly configured store is down, start with the previous one, as a running process would keep it too. p.follow retries.
 	if known := p.state.ClaimStores; err != nil && !errors.Is(err, payloadstores.ErrURL) && p.files != nil && len(known) > 0 && known[0] != url {
 		p.pending = p.set
 		p.claims, err = payloadstores.Open(ctx, known[0], config)

@@ -23,7 +23,7 @@
 // An object that was removed from the files drains first. A channel stays for as long as an event may need it, so the channels of
 // a flow are deleted together. If events remain after dispatch.drainOnDelete, the flow is held (stored, but not delivered) until
 // it is back in the files, an operator delivers or drops its events (held.go), or the process starts with Config.DiscardRemoved.
-// A position that was removed from a live flow drains until it is empty. internal/dispatcher/remover decides on each transition,
+// A channel that was removed from a live flow drains until it is empty. internal/dispatcher/remover decides on each transition,
 // removal.go carries it out, and the deadlines in state.json encode the state of each removal. If a subscription is removed from
 // a channel that stays, its remaining events move to a log of their own (leftovers.go).
 //

@@ -86,7 +86,8 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	for {
 		b, err := natsbackend.Connect(life, natsbackend.Config{
 			Server: server, Replicas: 1, Memory: s.NATS.Memory, AckWait: embeddedAckWait, Logger: logger,
-			// Create groups lazily, except with SyncAlways: there they should be on disk well before their first record.
+			// Create a log's consumers only when its first record arrives. With SyncAlways, create them up front, so that they are on disk
+			// by then.
 			LateGroups: !s.NATS.SyncAlways,
 		})
 		if err == nil || life.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {

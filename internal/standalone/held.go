@@ -37,8 +37,8 @@ const recountTimeout = 2 * time.Second
 // "namespace/name" or a subscription's UID.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns the copy of t that the dispatcher runs. Removed channels and subscriptions that only keep their events go into
-// Table.Held. The dispatcher does not start those, because even an idle subscription costs memory.
+// served returns the copy of t that the dispatcher runs. Removed channels and subscriptions that have stopped delivering but still store
+// events go into Table.Held. The dispatcher does not start them, because even an idle subscription costs memory.
 func (s *state) served(t *channel.Table) *channel.Table {
 	leftovers := make(map[string][]*channel.Channel) // keyed by the original channel
 	for _, c := range t.Channels {
@@ -67,7 +67,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c with copies of only those subscriptions that the channel "served" lacks.
+// heldOf returns a copy of c with only the subscriptions that do not run, which are those missing from the second channel.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -79,9 +79,8 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c without the subscriptions that were removed and only keep their events, because those must not run. On an
-// ordered channel, a re-added subscription is also left out until its older events in the given leftover channels have been
-// delivered.
+// servedOf returns c with only the subscriptions that may run. It omits removed subscriptions that have stopped delivering. On an ordered
+// channel it also omits a re-added subscription while the given channels still store its older events, which must be delivered first.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {

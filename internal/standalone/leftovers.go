@@ -17,7 +17,7 @@ import (
 //
 //	fan (branches x, y)  --y is removed, and its step is down-->  fan (x)
 //	                                                              fan/<UID of y>: y's events, held
-//	                     --y is named again------------------->   fan (x, y), and fan/<UID of y>
+//	                     --y is added again------------------->   fan (x, y), and fan/<UID of y>
 //	                                                              until that is empty
 //
 // In the table, a leftovers log is a channel with a slash in its name. Users cannot declare such a name.

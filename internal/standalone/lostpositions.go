@@ -64,8 +64,8 @@ func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, kno
 	return lost, nil
 }
 
-// drainAbandoned drains the channels that existed only in an abandoned version of a flow. Otherwise no process would read their
-// events, and joins would keep waiting for those events. The given function selects the flows.
+// drainAbandoned runs after "sidestep release" has given up on a newer version of the selected flows. It drains the channels that only
+// that version had. Otherwise no process would read their events, and joins would keep waiting for those events.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()

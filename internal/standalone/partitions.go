@@ -51,9 +51,10 @@ func (s *state) partition(want *channel.Table, otherwise int) error {
 	return nil
 }
 
-// fillPartitions starts routing records to newly created partitions. It first waits for older routing tables to go out of use. A
-// delivery under such a table may have begun before its record was stored, and expects that record in the first partition. The
-// caller holds l.mu.
+// fillPartitions starts routing records to newly created partitions. The caller holds l.mu.
+//
+// It first waits briefly for older routing tables to go out of use. Under such a table, a delivery may start while its record is still
+// being written, and then assumes that the record goes to the first partition.
 func (l *reconciler) fillPartitions(ctx context.Context, t *channel.Table, epoch uint64) {
 	for i := 0; i < observeTries && l.dispatcher.Observed() < epoch; i++ {
 		if !sleep.For(ctx, observePoll) {

@@ -59,14 +59,15 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// payloadsOf returns the tombstone name that marks a payload store as being on another backend. It cannot clash with a namespace.
+// payloadsOf returns the name for a tombstone (see sharedmove.go) that says that a payload store is on another backend. Other tombstones
+// are named after namespaces, and this name cannot clash with them.
 func payloadsOf(url string) string {
 	id, _ := payloadstores.ID(url) // NeedsNATS has parsed the URL
 	return "payloads of " + id
 }
 
-// markPayloadsElsewhere leaves a tombstone for each store that stays behind when logs move to the given backend. The old
-// server's address is not stored there, as it may contain a password.
+// markPayloadsElsewhere tells other processes which payload stores stay on the old server when logs move to the given backend. It creates
+// a tombstone for each on the new backend. The tombstone omits the old server's address, which may contain a password.
 func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores []string, t *tombstones) (err error) {
 	if id := b.pinned.Load(); id == nil || *id == to || !b.isShared(to) || !b.isShared(*id) {
 		return nil
@@ -79,7 +80,8 @@ func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores [
 	return err
 }
 
-// checkPayloadServer keeps a new process from creating an empty bucket on the backend, while other processes use the former server.
+// checkPayloadServer returns an error if the logs have moved to another NATS server but the payloads have not. A process with a new data
+// folder would otherwise create an empty bucket on the new server, while the other processes use the old bucket.
 func (b *brokers) checkPayloadServer(ctx context.Context, url string) error {
 	id := backends.SpecOf(b.active.Load(), manifest.BackendNATS).ID()
 	if !payloadstores.NeedsNATS(url) || len(b.state.ClaimStores) > 0 || b.swap.Member(id) == nil {

@@ -55,15 +55,16 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 	return next, nil
 }
 
-// lacksAddresses reports whether c is a stopped channel restored from the broker's copy of the state, which has no step addresses.
+// lacksAddresses reports whether c is a removed channel that cannot deliver, because it was restored from the broker's copy of the state.
+// That copy omits the addresses of steps.
 func (s *state) lacksAddresses(c *channel.Channel) bool {
 	return s.isHeld(c.Log().Name) && slices.ContainsFunc(c.Subscriptions, func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) && s.isAdopted(c, sub)
 	})
 }
 
-// sharing returns a copy of the last table, with Channel.Shared set on each channel that gains a subscription in the next table.
-// It returns nil if there is no such channel.
+// sharing returns a copy of the last table, with Channel.Shared set on each channel that gains a subscription in the next table. The flag
+// keeps deliveries from deleting payloads that the new subscription needs. sharing returns nil if there is no such channel.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false

@@ -228,8 +228,8 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf is like oldest, for the given groups. Moving a log resets its records' times, so the map "since" has the original time
-// for each such log.
+// oldestOf is like oldest, for the given groups. Records get new timestamps when they are moved to another log. For each such log, the map
+// "since" therefore has the time when its oldest record was first stored.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

@@ -59,9 +59,10 @@ func (l *reconciler) poll(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. If processes share a key,
-// the removed branches of an existing Parallel are left out, and are deleted only along with that Parallel. The reason is that a
-// process with older files may still accept events for those branches, and writes cannot be blocked for a single consumer group.
+// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained.
+//
+// If processes share a signing key, a Parallel's removed branches stay until the Parallel itself is deleted. A process with older files
+// may still accept events for such a branch. We cannot stop it, because writes can be blocked only for a whole log.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -216,7 +217,7 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 
 // setDeadlines sets the drain deadline of the removals, applies the resulting table, and saves the state.
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
-	// Stopped channels that now resume. l.restore recreates their groups, which may have been lost.
+	// Collect the channels that had stopped delivering. Their groups may have been lost meanwhile, so l.restore recreates them.
 	var revived []*channel.Channel
 	for _, r := range removals {
 		if l.state.Deadlines[r.key()] = until; r.state() == remover.Held {
@@ -247,9 +248,9 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the unacked records of r's consumer groups and of the given foreign groups, including records in side logs. The
-// side logs come from list(), which may be out of date, so a count of zero is double-checked with channel.BacklogOf. Nothing
-// trims the journal of a stopped join, so only its waiting parts are counted.
+// left counts the unacked records of r's consumer groups and of the given groups of other processes, including records in side logs. The
+// side logs come from list(), which may be out of date, so a count of zero is double-checked with channel.BacklogOf. Once r has stopped
+// delivering, its join journals keep obsolete records, so only the events that still wait in a join count.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -361,7 +362,7 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	// Log the deletion, except for a stopped subscription, whose events still exist in a separate log.
+	// Log the deletion, unless r is a subscription whose undelivered events were moved to a separate log and so still exist.
 	case r.sub == nil || r.state() != remover.Held:
 		l.logger.Info("removed", "what", r.String())
 	}

@@ -94,7 +94,7 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 	left := t.has(p.Home, m.namespace)
 	switch {
 	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):
-		// Make the former backend the home again, because other processes have finished this move and then moved the log back.
+		// Switch back to the log's previous backend, because other processes have finished this move and then moved the log back.
 		p.Home, p.Former = p.Former[0], append(slices.Clone(p.Former[1:]), p.Home)
 		return p, nil
 	case t.has(p.Next, m.namespace): // Cancel the move, because other processes have already moved the log off its target again.
@@ -211,8 +211,8 @@ func (s *state) markBehind(t *channel.Table) {
 	}
 }
 
-// ensureUnmoved passes the callback only those channels whose namespace is still on the channel's backend. For the other channels
-// it only adds groups to the logs that still exist. The caller holds the reconciler's lock.
+// ensureUnmoved calls ensure() with the channels whose namespace has not been moved off their backend. The logs of moved channels must not
+// be recreated, so it only adds groups to those that still exist. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
 	var ids []string

@@ -15,8 +15,8 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// When Sidestep passes large data by reference, the event has no data, but a URL in the attribute dataref. The request also has
-// claimHeader, which clients cannot set, to show that the URL comes from Sidestep.
+// When Sidestep passes large data by reference, the event has no data. Instead, its dataref attribute holds the data's URL. The request
+// then also has the Sidestep-Claim header. Clients cannot set that header, so it proves that the URL comes from Sidestep.
 const (
 	claimHeader = "Sidestep-Claim"
 	dataref     = "dataref"

@@ -95,9 +95,9 @@ type Hop struct {
 	Input  *history.Data `json:"input,omitempty"`
 	Output *history.Data `json:"output,omitempty"`
 
-	// UnderWay marks an attempt still in flight; Took is then its duration so far. Called is when the call got a concurrency
-	// slot, or nil while it waits for one. Timeout counts from Called. Steps is how many consecutive steps the called pod may run
-	// before it responds, or 0 for a call to a single step.
+	// UnderWay is set if the attempt is still in flight; Took is then its duration so far. Called is when the call got a concurrency slot
+	// and its Timeout started, or nil while the call waits for a slot. Steps is how many consecutive steps the called pod may run before
+	// it responds, or 0 for a call to a single step.
 	UnderWay bool          `json:"underWay,omitempty"`
 	Called   *time.Time    `json:"called,omitempty"`
 	Timeout  time.Duration `json:"timeoutNs,omitempty"`
@@ -131,7 +131,7 @@ const (
 	Faulted   = "faulted" // the run raised an error, which is in Hop.Answer
 	Sleeps    = "sleeps"  // the run sleeps in Hop.Task until Hop.Due
 
-	// Endings that occur only in runs from history. Such runs may also end as Dead or Cancelled.
+	// These values of Hop.Ending occur only in runs read from the history database. Such runs also use Dead and Cancelled.
 	Began    = "began"
 	Waits    = "waits"    // the run is waiting; the following hop ends the wait
 	Answered = "answered" // a late answer arrived
@@ -156,7 +156,7 @@ func (h *Hop) IsCall() bool {
 
 // Seen lists the recent events that a process keeps in memory, the most recently seen first.
 type Seen struct {
-	// Since is the time after which no hop has been dropped from memory. Of the older hops, only some remain.
+	// Since is the time from which all delivery attempts (hops) are still in memory. Older hops may have been evicted.
 	Since time.Time `json:"since"`
 	// Bytes is the memory used for hops, and MaxBytes is its limit; a limit of 0 disables recording. Sample is the fraction of
 	// ordinary events, from 0 to 1, that are retained for longer.

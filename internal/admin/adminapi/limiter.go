@@ -18,7 +18,8 @@ const (
 	// maxAnswerBytes limits the size of a response, and is far above any page of a list. A larger response fails; it is not truncated.
 	maxAnswerBytes = 64 << 20
 
-	// Bytes that a request reserves in its pool while its response is built. These also limit concurrency.
+	// How many bytes each kind of request reserves in its memory pool while its response is built. Only so many reservations fit in a
+	// pool, so these sizes also limit the number of concurrent requests.
 	runReservation    = 32 << 20
 	listReservation   = 16 << 20
 	smallReservation  = 4 << 20

@@ -39,13 +39,13 @@ type Now struct {
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// Caught describes the first few errors that the run's catch clauses handled. It is set only for runs in history.
 	Caught []string `json:"caught,omitempty"`
-	// Seen lists the steps that have answered, in order. A step that failed is listed once it has been removed.
+	// Seen lists, in order, the steps that have answered successfully. It also lists removed steps that answered with an error.
 	Seen []string `json:"seenBy"`
 	// LeftOut lists the steps that the event skipped because they were removed. One RemovedStep stands for all unknown names.
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State. Faulted is also a valid state. People see Done as "completed" and NotKnown as "unknown", as in history.
+// Values of Now.State, which may also be Faulted. To match run history, Done is displayed as "completed" and NotKnown as "unknown".
 const (
 	Waiting   = "waiting"   // stored, and not yet sent to its step
 	AtStep    = "under way" // a step is processing the event

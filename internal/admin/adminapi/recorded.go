@@ -46,8 +46,8 @@ type Recorded struct {
 // RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries is the Choice.After value for the run's next page of entries. If entries were omitted from the middle of the
-	// run, paging starts again at the first entry.
+	// NextEntries is the Choice.After value that fetches the run's next page of entries. A long run is first returned without its middle
+	// entries. NextEntries then points to the very first entry, so that the client can reread the whole run in order.
 	NextEntries string `json:"nextEntries,omitempty"`
 	// Whole is set by a client that has read all pages of entries, so that the timeline is not shortened.
 	Whole bool `json:"-"`

@@ -90,8 +90,8 @@ func RunReasons() []string {
 	return []string{ForTurn, ForStep, ForLimit, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
-// WithAttempts updates each run that has a call in flight to show the step being called. Without this, a run that passes directly
-// from step to step would be shown at the first of them, where it remains stored.
+// WithAttempts updates each run that has a call in flight to show the step being called. The store alone may show an earlier step, because
+// an event that passes directly from step to step stays stored in the first step's log.
 func WithAttempts(runs []Run, attempts []Attempt) {
 	byRecord := make(map[[2]string]*Attempt, len(attempts))
 	tasks := make(map[[2]string][]string)

@@ -9,7 +9,7 @@ import (
 type Servers struct {
 	Target string `json:"target,omitempty"`
 	Pods   []Pod  `json:"pods,omitempty"`
-	// ByURL is why the URL is called instead of a pod. Warning says that a per-pod limit is not enforced, and why.
+	// ByURL, if set, says why calls go to the Service's URL rather than straight to a pod. Warning says why a per-pod limit is ignored.
 	ByURL   string `json:"byUrl,omitempty"`
 	Warning string `json:"warning,omitempty"`
 }

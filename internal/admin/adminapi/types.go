@@ -73,9 +73,9 @@ type Step struct {
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// An event that passes directly between steps stays in the first step's Lag. Passed counts the events in this step's Lag that
-	// have moved on to a later step. Arrived counts the events that came directly from an earlier step. Both cover only the
-	// queried process.
+	// An event that passes directly between steps stays unacked in the first step's log, and so counts in that step's Lag. Passed counts
+	// the events in this step's Lag that have moved on to a later step. Arrived counts the events that are at this step, but in an earlier
+	// step's Lag. Both cover only the queried process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
@@ -94,7 +94,7 @@ type Step struct {
 	Next string `json:"next,omitempty"`
 	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
 	Apart string `json:"apart,omitempty"`
-	// StandIn explains why the step's stand-in (a Knative Service) is not used, and how to fix that.
+	// StandIn says why the Knative Service that "sidestep colocate" created for this step is not used, and how to fix that.
 	StandIn string `json:"standIn,omitempty"`
 	// Proxies estimates how many proxies, of Knative Serving or a mesh, a call to the step passes through.
 	Proxies int `json:"proxies,omitempty"`

@@ -10,7 +10,7 @@ import (
 const (
 	// streams is the number of JetStream streams that the logs are spread over. Streams sync to disk concurrently.
 	streams = 64
-	// How many times per second a busy consumer's position is written, in a one-pod and a three-pod store. A write takes two syncs.
+	// How many times per second JetStream saves a busy consumer's position, without and with replication. Each save takes two syncs.
 	positionsAlone, positionsCopied = 1, 10
 	// slowSync is the longest acceptable sync on a busy disk. Beyond it, the plan adds disks.
 	slowSync = 20 * time.Millisecond
@@ -65,7 +65,8 @@ func (l *Load) slowestSync() time.Duration { return max(l.Disk.Sync, slowSync) }
 // allDisks returns the combined load on all disks, given the duration of one sync.
 func (l *Load) allDisks(sync time.Duration) DiskUse {
 	records, logs := l.Events*float64(l.writes()), float64(l.Channels/l.Steps*l.writes())
-	// shared returns the syncs per second for all files. Records that arrive during one sync share the next one.
+	// shared returns the total syncs per second if the records are spread over the given number of files, and each file can sync maxRate
+	// times a second. Records that arrive during one sync share the next sync.
 	shared := func(files, maxRate float64) float64 { return records / (1 + records/files/maxRate) }
 	maxRate, used := 1/sync.Seconds(), min(logs, streams)
 	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)

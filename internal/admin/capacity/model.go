@@ -237,9 +237,9 @@ func (l *Load) cost() (dispatcher, broker float64) {
 // measuredSteps is the number of steps in the longer of the two measured flows.
 const measuredSteps = 5
 
-// neighbours returns the two benchmarked event sizes to interpolate between, normally those nearest to the given size. For an
-// event that goes to the payload store, it returns the smallest and the largest size, because only the largest was measured with
-// that store.
+// neighbours returns the two benchmarked event sizes to interpolate between, normally the two nearest to the given size. Only the largest
+// size was benchmarked with the payload store. So for an event that goes to that store, neighbours returns the smallest and the largest
+// size.
 func neighbours(size int64) (low, high int64) {
 	logged := slices.DeleteFunc(slices.Clone(sizes), func(s int64) bool { return s > inLog })
 	if size > inLog && len(logged) < len(sizes) {
@@ -278,7 +278,8 @@ func (l *Load) memory() int64 {
 	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + recentPayloads
 }
 
-// A load is flagged as unmeasured if it exceeds the benchmarked event rate by the factor manyMore: brokers then write larger batches.
+// A load counts as unmeasured above manyMore times the benchmarked event rate. At such rates brokers write larger batches, so the plan may
+// overestimate the number of brokers.
 const manyMore = 10
 
 func (l *Load) unmeasured(dispatchers int) (all []string) {

@@ -10,12 +10,12 @@ import (
 // This file decides how many dispatchers there should be, from their load and the backlog. It
 // is a pure function of its samples, and knows nothing of Kubernetes.
 //
-//	each dispatcher: processor time, events a second, places at steps --.
+//	each dispatcher: CPU time, events a second, concurrency in use -----.
 //	the brokers: events that wait --------------------------------------+--> Decide --> number, why
 //	the decisions of the last minutes (Past) ---------------------------'
 //
 // A backlog alone does not justify more dispatchers: if steps are slow, extra dispatchers would only wait too. The backlog counts
-// only if the dispatchers are out of CPU, or if a step uses all its concurrency slots and still keeps up.
+// only if the dispatchers are out of CPU, or if a step uses all its concurrency slots without slowing down.
 //
 // # Decisions
 //

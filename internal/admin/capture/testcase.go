@@ -204,7 +204,8 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		answers = append(answers, a)
 	}
-	// If a retry was still pending, add an answer for it. Retry delays are shorter in a test, so the test may get that far.
+	// If the recorded run never made its last scheduled retry, mock that retry as a timeout. Retry delays are shorter in a test, so the
+	// test may make that call.
 	if n := len(calls); n > 0 && calls[n-1].Pause > 0 {
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
 	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // expect nothing if a call was cancelled: the test may never start it
@@ -229,8 +230,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes deletes each field of data that holds a time within the run. Such times probably came from "now", and would differ in
-// a test. It returns true if such a time is outside any field, and so could not be deleted.
+// dropTimes deletes each field of data that holds a timestamp between the run's start and end. Such values probably came from the clock,
+// and would differ in a test. It returns true if such a timestamp remains because no object field encloses it.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
@@ -252,7 +253,8 @@ func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {
 	end := cmp.Or(c.late, c.Step)
 	a := testfile.Answer{After: rounded(end.At.Add(end.Took).Sub(c.At))}
 	switch e := end.Error; {
-	// The called flow never answered, so let it hang in the test too. A quick 202 is different: that call only started a flow.
+	// The called flow never answered, so let it hang in the test too. This excludes a 202 within a second, which means that the call only
+	// started the flow and expected no answer.
 	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second:
 		a.After = testfile.Duration(workflow.MaxLife)
 	case e != nil:

@@ -21,7 +21,7 @@ const (
 	// shortestSecret is the minimum length of a value to mask. Shorter ones are mostly words like "ok", which workflows branch on
 	// and which occur inside other strings.
 	shortestSecret = 8
-	// shortestCode is the minimum length of a secret that contains a digit. Shorter values are mostly counts, such as max_tokens.
+	// shortestCode replaces shortestSecret for values that contain a digit. Still shorter values are mostly counts, such as max_tokens.
 	shortestCode = 6
 )
 

@@ -38,7 +38,7 @@ type advice struct {
 	// Proxies is the estimated time saved by bypassing proxies. Cold is the additional time saved if the steps have scaled to zero.
 	Proxies time.Duration `json:"proxiesNs"`
 	Cold    time.Duration `json:"coldStartsNs"`
-	// Copied is the bytes per event that would be copied into the pod. At present the first step gets that data as a link.
+	// Copied is the bytes per event that would have to be copied into the shared pod. Today the first step gets only their URL.
 	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
@@ -188,7 +188,8 @@ func (l *link) add(from, to *adminapi.Hop) {
 	}
 }
 
-// inProxies estimates the time that a call to the second step spends in proxies. It assumes that no proxy is slower than the step.
+// inProxies estimates the time that a call to the second step spends in proxies. To stay below the measured duration of the call, the
+// estimate assumes that no proxy takes longer than the step itself.
 func (l *link) inProxies() time.Duration {
 	n, mib := time.Duration(l.to.Proxies), float64(l.bytes)/float64(2*len(l.took))/(1<<20)
 	return n * min(proxyPerCall+time.Duration(mib*float64(proxyPerMiB)), l.took[len(l.took)/2]/(n+1))

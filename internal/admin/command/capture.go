@@ -108,7 +108,7 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && event == nil {
-		// The history was searched only for workflow runs, so keep the error from claiming that the id is not in the history.
+		// Clear Reach, or the error would claim that the id is not in the history. We searched the history only for workflow runs.
 		seen.Reach = new(adminapi.Reach)
 		return a.unknown(ctx, f, id, &seen)
 	}

@@ -28,22 +28,22 @@ type Colocation struct {
 	Notes   []string `json:"notes"`
 }
 
-// ColocatedStep is a step that dispatchers would call within a pod.
+// ColocatedStep is a step to be moved into the shared pod.
 type ColocatedStep struct {
 	Name string
 	URL  *url.URL
 }
 
-// Note adds a note.
+// Note appends a remark for the user to c.Notes.
 func (c *Colocation) Note(format string, v ...any) {
 	c.Notes = append(c.Notes, fmt.Sprintf(format, v...))
 }
 
-// LeaveOut notes why a step stays where it is.
+// LeaveOut adds a remark that tells the user why a step is not moved into the shared pod.
 func (c *Colocation) LeaveOut(step, why string) { c.Note("%s is left out: %s.", step, why) }
 
 var (
-	// ErrTooFewSteps ends a Colocation that would gain nothing.
+	// ErrTooFewSteps means that fewer than two steps can share a pod, so colocation would gain nothing.
 	ErrTooFewSteps = errors.New("no two of these steps can share a pod")
 	// ErrKnative is returned by Fleet.Together for steps that only Fleet.Colocate can merge.
 	ErrKnative = errors.New("a step is a Knative Service")
@@ -111,7 +111,7 @@ func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []strin
 	return err
 }
 
-// colocationOf returns the request for the named steps of a flow. It omits steps that dispatchers never call within a pod.
+// colocationOf builds the request to put the named steps of a flow into one pod. It omits the steps that a sidecar cannot call.
 func colocationOf(all []adminapi.Step, names []string) (*Colocation, error) {
 	named := make(map[string]bool)
 	for _, name := range names {

@@ -173,7 +173,8 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 }
 
-// backendOf names the backend of the first step's flow. The flow is moving as long as one of its channels is.
+// backendOf describes the backend of the flow that steps[0] belongs to. If any of the flow's channels is being moved to another backend,
+// the text names both backends.
 func backendOf(steps []flowStep) string {
 	for i := 0; i < len(steps) && flowName(&steps[i].Step) == flowName(&steps[0].Step); i++ {
 		if s := &steps[i]; s.MovesTo != "" {

@@ -167,8 +167,8 @@ func (a *app) endWaits(ctx context.Context, f *Fleet, c adminapi.WaitChoice, dro
 	return ended, err
 }
 
-// whyInJoins prints the joins in which id is waiting, and reports whether there are any. The searched flag says that the caller
-// found no stored event with this id. Then only Triggers' joins are checked, because id could be the value that they join on.
+// whyInJoins prints the joins in which id is waiting, and reports whether there are any. Set "searched" if the store is known to have no
+// event with this id. Then only Triggers' joins are checked, where id may still match the attribute value being joined on.
 func (a *app) whyInJoins(ctx context.Context, f *Fleet, id string, searched bool) (bool, error) {
 	choice := adminapi.WaitChoice{Choice: f.choice()}
 	choice.Limit = 1

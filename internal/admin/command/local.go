@@ -41,8 +41,8 @@ func (a *app) localCommands() (all []*cobra.Command) {
 	return all
 }
 
-// describeLocal gives cobra the flags of the Local subcommand in the arguments, if any. They replace the global flags, which a
-// Local rejects.
+// describeLocal registers a subcommand's flags with cobra, for help and completion, if the command line names one of a.Local. It also
+// removes the global flags, because those subcommands reject them.
 func (a *app) describeLocal(ctx context.Context, root *cobra.Command) {
 	args := a.Args
 	if len(args) > 0 && (args[0] == "help" || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd)) {

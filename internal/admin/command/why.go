@@ -102,7 +102,7 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 	return a.unknown(ctx, f, id, &seen)
 }
 
-// printRepeats prints how often an event was posted again as a duplicate. The bool says that the original is no longer known.
+// printRepeats prints how often an event was posted again as a duplicate. Set "alone" if the original event is no longer known.
 func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
 	if a.asJSON() {
 		for _, e := range repeats {
@@ -151,8 +151,8 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	return seen, nil
 }
 
-// locatedByHops returns recent events and where each is now, inferred from their delivery attempts. If there is only one
-// dispatcher, the dispatcher infers the locations. If there are several, this function infers them from the merged attempts.
+// locatedByHops returns recent events and where each is now, inferred from their delivery attempts. A lone dispatcher has already inferred
+// that. With several dispatchers, each knows only its own attempts, so this function infers it from the merged attempts.
 func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choice, asked time.Time) (adminapi.Seen, error) {
 	seen, err := a.seen(ctx, f, choice)
 	if err != nil || len(seen.Events) == 0 || len(f.Dispatchers) == 1 && (seen.Searched || len(seen.Events[0].Now) > 0) {

@@ -78,7 +78,7 @@ func (a *app) readWhole(file string) (string, error) {
 	return strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r\n", "\n"), err
 }
 
-// documentStart matches the YAML document separator. A regexp is safe here, because no line of a scalar can begin with it.
+// documentStart matches the YAML document separator "---". No parser is needed, as YAML forbids such a line inside a scalar.
 var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 
 // escape matches JSON escapes that the YAML parser may reject. The function wrap blanks them out in a copy before parsing. That

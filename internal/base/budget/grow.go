@@ -11,10 +11,11 @@ type grower struct {
 	granted chan struct{}
 }
 
-// Grow waits for n more bytes on behalf of a caller that already holds some; held says how many. If ctx ends first, Grow takes
-// nothing and returns the context's error. With Acquire, such callers could deadlock waiting for each other's bytes. So Grow may
-// exceed the budget: it serves its first waiter as soon as the usage is within the budget, not counting the bytes of the callers
-// blocked in Grow.
+// Grow waits for n more bytes on behalf of a caller that already holds "held" bytes. If ctx ends first, Grow takes nothing and returns the
+// context's error.
+//
+// If such callers used Acquire, they could deadlock waiting for each other's bytes. Grow therefore may exceed the budget. Its first waiter
+// proceeds once the bytes held by everyone who is not blocked in Grow fit within the budget.
 func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	b.mu.Lock()
 	if len(b.growers) == 0 && b.used-held <= b.total {

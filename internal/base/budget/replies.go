@@ -39,8 +39,8 @@ func (r *Replies) Adopt(other *Replies) {
 	other.coming = 0
 }
 
-// Came charges the budget n bytes in total for a reply that has been read completely, counting the bytes that Take reserved for
-// it. Only the last two replies stay charged, so Came releases the reply before them.
+// Came records that a reply of n bytes has been read completely, and adjusts the reservation made by Take to exactly n. Only this reply
+// and the previous one are still in memory, so Came also releases the bytes of the reply before those two.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)

@@ -11,8 +11,8 @@ const DeadlineSlack = 250 * time.Millisecond
 // Deadline remembers the last deadline set on a connection. The zero value is correct for a new connection.
 type Deadline struct{ at time.Time }
 
-// Move returns the deadline to use in place of the wanted one. It returns false if the current deadline is close enough. The zero
-// time means no deadline.
+// Move returns the deadline to set on the connection, which may be slightly later than the wanted one. It returns false if the
+// connection's current deadline is close enough and needs no update. The zero time means no deadline.
 func (l *Deadline) Move(want time.Time) (at time.Time, set bool) {
 	if late := l.at.Sub(want); !want.IsZero() && late >= 0 && late <= DeadlineSlack || want.IsZero() && l.at.IsZero() {
 		return l.at, false

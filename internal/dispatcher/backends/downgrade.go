@@ -17,8 +17,8 @@ import (
 // downgradePause is the delay between attempts to convert a backend's streams.
 const downgradePause = 5 * time.Second
 
-// Downgrade converts the streams of the given NATS clusters so that releases up to stored format 5 can use them. It waits while a
-// node is down, and writes status messages to the given writer.
+// Downgrade switches the streams of the given NATS clusters back to interest retention, which older releases (storage format 5 and below)
+// need. It waits while a node is down, and writes status messages to the given writer.
 func Downgrade(ctx context.Context, specs map[string]Spec, open Open, progress io.Writer) error {
 	converted := false
 	for id, spec := range specs {

@@ -50,8 +50,8 @@ type Config struct {
 	Sync bool
 	// MayBeAway lets Open succeed even if the most recently used store is unreachable. Run opens that store once its server is back.
 	MayBeAway bool
-	// MayLackLedger makes MayBeAway apply even if the Ledger is empty and so does not say which store was used last. Set it if
-	// the process may have lost its data folder.
+	// MayLackLedger extends MayBeAway to an empty Ledger: Open then assumes that the configured store is the most recently used one. Set
+	// it if the process may have lost its data folder, and the Ledger with it.
 	MayLackLedger bool
 	// Buckets is passed on to URLOptions.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
@@ -189,9 +189,8 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember puts url first in the Ledger, which must happen before anything is written to that store. If the store is not open
-// yet, url is kept in s.unproven instead: the store may still have to be created, and s.add never creates a store that the Ledger
-// lists.
+// remember puts url first in the Ledger, which must happen before anything is written to that store. If the store is not open yet, url is
+// only saved in s.unproven. Such a store may not exist yet, and s.add would refuse to create it once the Ledger listed it.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {

@@ -16,9 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// addCurrent opens the store that will receive new payloads. With MayBeAway, it succeeds even if the store's server is down, and
-// leaves the store unopened. MayBeAway does not cover a new URL, which may be a typo. Nor does it cover a missing folder or
-// bucket, which will not reappear by itself.
+// addCurrent opens the store that will receive new payloads. If Config.MayBeAway is set and the store's server is down, it succeeds but
+// leaves the store unopened. It still fails for a new URL, which may be a typo, and for a missing folder or bucket, which will not
+// reappear by itself.
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")

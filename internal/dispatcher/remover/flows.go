@@ -61,8 +61,8 @@ func (f *Flows) join(a, b string) {
 	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
 }
 
-// Lives reports whether the channel with this log name belongs to a Sequence or Parallel that still exists. If shortening the
-// flow removes such a channel, delivery must go on until the channel is empty, as its events may be for the remaining steps.
+// Lives reports whether the channel with this log name belongs to a Sequence or Parallel that still exists. Such a channel is removed when
+// its flow gets shorter. It must then be drained completely, because its events may be for steps that remain.
 func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
 // Needed returns the given channels, plus all removed channels that their events need in order to finish: the channels

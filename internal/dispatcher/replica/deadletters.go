@@ -62,7 +62,8 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 	var all []adminapi.DeadLetter
 	choice := letterChoice(&c)
 	fits := choice.Fits
-	// Use the filter callback to convert each dead letter and drop its event at once. A page of events can take hundreds of MB.
+	// Convert each dead letter inside the filter callback, so that its event can be freed at once. A page of events can take hundreds of
+	// MB.
 	choice.Fits = func(l *channel.Letter) bool {
 		if fits != nil && !fits(l) {
 			return false
@@ -87,9 +88,9 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 // lettersRecounted is the maximum number of dead letters that one call of countMovedLetters reads.
 const lettersRecounted = 2000
 
-// countMovedLetters corrects the dead letter counts in statuses. After a flow's steps change, a step's dead letters may be stored
-// under another step's subscription, so it reads them and counts each for its own step. It is best effort. It
-// returns how many letters of removed steps each subscription stores.
+// countMovedLetters corrects the dead letter counts in statuses, on a best-effort basis. After a flow is edited, a step's dead letters may
+// be stored under another step's subscription. So the dead letters are read, and each is counted for the step that a redrive would call.
+// The result says how many dead letters of removed steps each subscription stores.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) map[string]int64 {
 	v := o.Dispatcher.Hold()
 	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
@@ -164,7 +165,8 @@ func (n stepNames) of(l *channel.Letter) string {
 		if s.Workflow != nil { // the destination belongs to one of the workflow's tasks
 			return s.StepName()
 		}
-		// Look the step up by address. Records at a flow's first step store no step list, so l.Replaced can miss a replacement.
+		// The step may have been replaced although l.Replaced is false, so look it up by address. Detecting a replacement needs the list
+		// of steps in the record, and records at a flow's first step have no such list.
 		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName())
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))

@@ -208,7 +208,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 	return step
 }
 
-// whyApart returns why no sidecar may call the step, or "".
+// whyApart returns the reason why the step cannot be called by a sidecar in a shared pod, or "" if it can.
 func whyApart(s *channel.Subscription) string {
 	switch {
 	case s.Unrepeatable:

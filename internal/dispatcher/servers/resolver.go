@@ -19,7 +19,7 @@ const (
 	maxAddresses           = 1024 // per name
 )
 
-// Declared is a Service as files declare it. A Pod without an ID stands for all addresses that its host has in DNS.
+// Declared is a Service from the YAML files. Each of its Pods without an ID is expanded to one pod per DNS address of its host.
 type Declared struct {
 	Service
 	// Limited is set if a per-pod limit applies. Without that limit, a Service with a single pod is simply called by its URL.
@@ -54,7 +54,8 @@ func (r *Resolver) Set(all []Declared) {
 	}
 }
 
-// publish updates the View, and leaves in r.found exactly the names that are in use.
+// publish passes the declared Services, with their resolved addresses, to the View. It also updates r.found to list exactly the DNS names
+// that those Services use.
 func (r *Resolver) publish() {
 	var all []Service
 	used := make(map[string][]netip.Addr)

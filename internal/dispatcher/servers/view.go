@@ -17,16 +17,16 @@ import (
 
 // Service is one port of a Service. It must not change once a View has it.
 type Service struct {
-	// Origins are the names of the Service, the usual name first. With ByURL, an Origin that has only a Host covers all ports.
+	// Origins are the addresses of the Service, the usual one first. If ByURL is set, an Origin with only a Host matches every port.
 	Origins []egress.Origin
 	Pods    []Pod
-	// ByURL, unless empty, is why the pods must not be chosen.
+	// ByURL, if not empty, is the reason why calls must go to the Service's URL rather than straight to a pod.
 	ByURL string
 }
 
 // Pod is a server behind an address.
 type Pod struct {
-	// ID is shared by all Services and chains that the pod serves. Name is for display.
+	// ID identifies the pod, and is the same in every Service and chain of steps that the pod serves. Name is for display.
 	ID, Name string
 	// Address and Host are documented in egress.Replica.
 	Address, Host string
@@ -42,7 +42,7 @@ type Probe interface {
 	Lost()
 }
 
-// Route says how a Knative Service is called: directly at its revisions' servers, or by its URL. ByURL then holds the reason.
+// Route says whether calls to a Knative Service go directly to its revisions' servers or to its URL. ByURL says why the URL is used.
 type Route struct {
 	Groups []*Group
 	ByURL  string
@@ -131,7 +131,7 @@ func (v *View) groupAt(o egress.Origin) *Group {
 	return g
 }
 
-// find returns the pods at o, or the reason why its URL is called, or neither if o is unknown. v.mu must be held.
+// find returns the pods behind o or, if o must be called by its URL, the reason. Both are zero if o is unknown. v.mu must be held.
 func (v *View) find(o egress.Origin) (*Group, string) {
 	if g := v.groups[o]; g != nil {
 		return g, ""
@@ -142,8 +142,8 @@ func (v *View) find(o egress.Origin) (*Group, string) {
 	return v.find(egress.Origin{Host: o.Host, Port: o.Port})
 }
 
-// Replicas implements egress.Config.Replicas. Under a per-pod limit, an unknown origin counts as one pod. So the limit also holds
-// for a new Service that is in the table but not yet in the View.
+// Replicas implements egress.Config.Replicas. If a per-pod limit applies, an unknown origin is treated as a single pod. This enforces the
+// limit for a new Service whose pods the View does not know yet.
 func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 	if v.off.Load() {
 		return nil

@@ -2,12 +2,12 @@
 // below sign the internal headers of records and the links to payloads.
 //
 //	Secret sidestep-signing, renewed by kube/ring
-//	  key   the signing key, for programs that know of one alone
+//	  key   the signing key, for programs that support only one key
 //	  keys  KEY            signs
 //	        KEY next       is accepted, and will sign
 //	        KEY former T   is accepted; it signed until T
-//	        KEY leaked T   is accepted in records alone, and not in links
-//	        KEY names      is accepted nowhere: names derived from it stay the same
+//	        KEY leaked T   is accepted in stored records, but not in payload links
+//	        KEY names      is never accepted; it is kept so that names derived from it stay the same
 //
 // Standalone processes that share a key use the same format in their key file.
 //

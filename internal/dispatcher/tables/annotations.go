@@ -23,7 +23,8 @@ type Annotations struct {
 	// PerPod and PerPodIgnored are egress.Target.MaxInFlightPerPod and PerPodIgnored.
 	PerPod        int
 	PerPodIgnored bool
-	// OwnPods is not an annotation. It applies LimitKey even without a limit, so that Services that share a URL keep separate pods.
+	// OwnPods is not an annotation. It makes Apply set the target's LimitKey even if the step has no limit. Pods are looked up by address
+	// and LimitKey, so Services that share a URL can then each have their own pods.
 	OwnPods bool
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
@@ -50,7 +51,8 @@ func (a *Annotations) Limited() bool {
 	return a.MaxInFlight > 0 || a.PerPod > 0 || a.Rate > 0 || a.LimitBy != ""
 }
 
-// OfKnativeService turns a per-pod limit into a warning. Serving scales on the requests that it sees, so none may be held back.
+// OfKnativeService disables a per-pod limit, and sets PerPodIgnored so that the user is warned. Knative Serving scales on the requests
+// that reach it, so queueing them in the dispatcher would keep it from adding pods.
 func (a *Annotations) OfKnativeService() { a.PerPod, a.PerPodIgnored = 0, a.PerPod > 0 }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.

@@ -91,7 +91,7 @@ type Step struct {
 	OfShadow  Annotations
 }
 
-// Subscription builds a subscription of the channel c. The result points into s.
+// Subscription builds a subscription of the channel c. The result shares s's destinations rather than copying them.
 func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Subscription {
 	out := &channel.Subscription{
 		UID: s.UID, Namespace: c.Namespace, Name: s.Name, Reply: s.Reply, DeadLetter: s.DeadLetter,

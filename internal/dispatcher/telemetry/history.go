@@ -19,9 +19,9 @@ import (
 // History keeps the latest hops (attempts to deliver or store an event) in memory, so that an event's path can be looked up. It
 // also tracks each subscription's recent activity.
 //
-//	each hop --> recent: all of the last ones, half of the memory
-//	               '-- forgotten there --> troubled: of events that failed, were tried again or slow
-//	                                  '--> sampled: of a share of all others
+//	each hop --> recent: all the latest hops, in half of the memory
+//	               '-- when evicted -----> troubled: hops of events that failed, were retried or were slow
+//	                                  '--> sampled: hops of a sample of the other events
 //
 // The history is split into shards, each with its own lock. All hops of an event are in the same shard.
 type History struct {

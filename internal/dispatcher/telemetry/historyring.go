@@ -58,7 +58,7 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	return nil
 }
 
-// isCrowded reports whether the ring has too many lanes to add another. Each lane wastes the unfilled part of its last chunk.
+// isCrowded reports whether the ring has too many namespaces (lanes) to add another. Each wastes the unfilled part of its last chunk.
 func (r *ring) isCrowded() bool { return len(r.lanes) > r.limit/2 }
 
 func (r *ring) laneOf(namespace []byte, now int64) *lane {

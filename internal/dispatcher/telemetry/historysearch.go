@@ -41,7 +41,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	}
 	c.ID, c.Source, c.Type = cut(c.ID), cut(c.Source), cut(c.Type)
 	limit := cmp.Or(c.Limit, adminapi.DefaultLimit)
-	// Search again with more event IDs until the page is full. One event has several IDs if steps reply with new ones.
+	// Widen the search until the page is full. n IDs may yield fewer than n events, because steps can give one event several IDs.
 	for names := 2 * limit; ; names *= 4 {
 		q := search{namespace: c.Namespace, rings: rings, attempts: attempts}
 		all := q.findNames(&c, names)

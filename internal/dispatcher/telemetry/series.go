@@ -37,8 +37,8 @@ const maxHopSeries = 1 << 14
 type hopSeriesCache struct {
 	known sync.Map // hopKind -> *hopSeries
 	n     atomic.Int64
-	// last is a faster cache in front of known. It holds the latest series per hash of subscription and kind of destination,
-	// because consecutive deliveries usually have the same labels.
+	// last is a small direct-mapped cache in front of the map above, indexed by a hash of the subscription and the kind of destination. It
+	// usually hits, because consecutive deliveries tend to have the same labels.
 	last [256]atomic.Pointer[hopSeries]
 }
 

@@ -121,7 +121,7 @@ func newTrouble(l *slog.Logger) *trouble {
 
 func (t *trouble) hop(h *channel.Hop) {
 	err := h.Result.Err
-	// Ignore the failure of a workflow call that is not retried. If the workflow does not catch it, it is reported separately.
+	// Ignore a workflow's failed call if no retry follows. The workflow may catch the error, and an uncaught error is reported separately.
 	if h.IsTaskCall() && h.Pause <= 0 {
 		err = nil
 	}

@@ -98,7 +98,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s %s after %s: %s", s.what, state, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// Postpone logAt, so that a new failure is logged only if it persists.
+		// Postpone logAt. If the target fails again before then, the failure is logged only if it persists.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:

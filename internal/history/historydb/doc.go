@@ -5,7 +5,7 @@
 //	schema.go   tables and migrations                row.go      a run as a row
 //	writer.go   transactions                         write.go    entries into rows
 //	query.go    lists and counts                     run.go      one run, and the extent
-//	plan.go     which index answers a query          sweep.go    keep, and forgetting
+//	plan.go     which index answers a query          sweep.go    retention, and erasing runs
 //	trim.go     the size cap                         wal.go      erasing runs from SQLite's files
 //	pod*.go     the server and client through which a cluster's dispatchers share one SQLite database
 //

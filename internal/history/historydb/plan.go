@@ -17,7 +17,8 @@ import (
 const (
 	// maxMerged is the maximum number of flows to query separately and merge. With more flows, the flow index is not used.
 	maxMerged = 200
-	// plan picks the index with the fewest matches. It stops counting at fewRuns, or at manyRuns if every index reaches fewRuns.
+	// To find the most selective index, reader.plan counts each index's matches up to fewRuns. If all indexes reach that number, it counts
+	// again, up to manyRuns.
 	fewRuns  = 4000
 	manyRuns = 200_000
 )
@@ -27,8 +28,8 @@ type selection struct {
 	from  string
 	terms []string
 	args  []any
-	// order is the alias of the table whose index drives the query. Use it for the columns namespace, flow, started and n, which
-	// it provides without reading the run's row.
+	// order is the alias of the table whose index drives the query. Qualify the columns namespace, flow, started and n with this alias, so
+	// that the database takes them from the index and need not read the run's row.
 	order string
 }
 
@@ -60,7 +61,7 @@ func (s *selection) String() string {
 	return s.from + " WHERE " + strings.Join(s.terms, " AND ")
 }
 
-// ofFlows selects the rows of a table r that belong to the namespaces and the flow of q.
+// ofFlows selects the rows that belong to q's namespaces and flow. The given FROM clause must alias its table as r.
 func ofFlows(from string, q *history.Query) *selection {
 	return (&selection{from: from, order: "r"}).inFlows(q)
 }
@@ -171,7 +172,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	// Try the flow index in the first round only. The other indexes can filter by flow too, so it helps only if the flow has few runs.
+	// Consider the flow index only in the first count, up to fewRuns. The other indexes can filter by flow too, so the flow index beats
+	// them only if the flow has few runs.
 	if narrows {
 		all = append(all, flows)
 	}
@@ -184,8 +186,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 
 var trailingZeros = regexp.MustCompile(`^-?\d+\.\d*0$`)
 
-// resolveNumbers changes a label such as 19.90 in q to 19.9, which is how a number is recorded. It leaves the label alone if a run
-// has exactly that text, because version 1.10 is not version 1.1.
+// resolveNumbers strips trailing zeros from the decimal label values in q, because the number 19.90 is recorded as 19.9. If some run has
+// the exact value, that value is a string and stays unchanged: version 1.10 is not version 1.1.
 func (r *reader) resolveNumbers(q *history.Query) error {
 	q.Labels = maps.Clone(q.Labels)
 	for name, value := range q.Labels {
@@ -278,9 +280,10 @@ func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ e
 	return spans, len(spans) <= maxMerged, err
 }
 
-// spansOfID returns the index ranges of the runs with this event ID or, if there are none, with this $workflow.id. Workflow IDs
-// are random, so a plain index on them would cost one page write per run. Their index is instead split into blocks of 12000
-// consecutive runs, and the query looks in each block. At every 64th block it jumps to the next block that has runs.
+// spansOfID returns the index ranges of the runs with this event ID or, if there are none, with this $workflow.id.
+//
+// Workflow IDs are random, so a plain index on them would cost one page write per run. Their index is instead split into blocks of 12000
+// consecutive runs, and the query looks in each block. After every 64th block, it skips ahead over any empty blocks.
 func (r *reader) spansOfID(id string) (spans []span, err error) {
 	sent := uuid.Validate(id) != nil
 	if !sent {

@@ -90,7 +90,8 @@ func (r *row) addTo(l *load) {
 		r.progress(), r.activations, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
 }
 
-// progress encodes r.Progress as JSON. For a completed run with one branch it returns just the Seq, as other columns hold the rest.
+// progress encodes r.Progress as JSON. For a completed run with one branch, it returns only that branch's sequence number, because the
+// rest can be rebuilt from other columns.
 func (r *row) progress() string {
 	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && r.Progress.Labelled == nil && b == r.completedWith(b.Seq) {
 		return strconv.FormatInt(b.Seq, 10)

@@ -46,7 +46,8 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		// A Dead or Unknown run may still be redriven. Block its entries only up to the last update, so that a redrive is recorded.
+		// Writes ignore an erased run's entries up to the time "through". A dead-lettered run, or one whose status is unknown, may still
+		// be redriven. End that period at its last update, so that the redrive is recorded.
 		if r.Status == history.Dead || r.Status == history.Unknown {
 			through = r.Updated.UnixMicro()
 		}
@@ -111,8 +112,8 @@ func (db *DB) Sweep(ctx context.Context) error {
 
 func (t *tx) tidy(now time.Time, maxRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
-	// Delete old definitions that no run uses. Only a run that started before written+grace can be using a definition, because a
-	// later run would have caused it to be written again.
+	// Delete old definitions that no run can be using. Writers resend a definition within the grace period while they use it. So a run
+	// that started more than that period after the definition's last write cannot refer to it.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
 		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
 	if err != nil {

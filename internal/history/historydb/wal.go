@@ -16,8 +16,8 @@ const checkpointWait = 500 * time.Millisecond
 type walState struct {
 	// hasErased is set if Forget has deleted a run since the write-ahead log was last emptied.
 	hasErased atomic.Bool
-	// wasEmptied is set by the first successful checkpoint. Every process needs a checkpoint, to erase runs that its predecessor
-	// deleted.
+	// wasEmptied is set by the first successful checkpoint. One is needed after every start, because the write-ahead log may still contain
+	// runs that the previous process deleted.
 	wasEmptied atomic.Bool
 }
 

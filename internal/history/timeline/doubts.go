@@ -63,7 +63,7 @@ func (w *whereabouts) edited(channel string, since, until time.Time) bool {
 	return s != nil && s.Edited.After(since) && (until.IsZero() || !s.Edited.After(until) || s.EditedBefore.After(since))
 }
 
-// overtakes deletes the entries of w.at that are outdated, because the newer attempt h shows the event at another subscription.
+// overtakes deletes the event's earlier positions from w.at, if the newer attempt h shows that the event has moved on from them.
 func (w *whereabouts) overtakes(h *adminapi.Hop) {
 	here := channelOf(h)
 	if s, again := w.at[subscriptionOf(h)]; again && h.Leg == adminapi.ToStep && (h.Travel == adminapi.ShortCircuited || s.letter != nil) {
@@ -110,7 +110,8 @@ func (w *whereabouts) doubt(channel string, since time.Time, because string) {
 	}
 }
 
-// doubtBeginning records that the event may also be on other branches, if its flow fans out and its first attempts are missing.
+// doubtBeginning handles an event whose entry into its flow was not recorded. If the flow fans out, attempts on other branches may be
+// missing too, so doubtBeginning notes that the event may also be there.
 func (w *whereabouts) doubtBeginning() {
 	first := w.first()
 	if first.Leg == adminapi.FromOutside || isSequence(channelOf(first)) {
@@ -204,8 +205,9 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts appends a "not known" position for each flow in w.doubts that has stored events. If the given positions already show
-// the event as unfinished, only flows that were changed while the event waited are considered.
+// withDoubts appends a "not known" position for each flow in which the event's recorded attempts are incomplete (w.doubts). It skips flows
+// that are known to store no events. If the given positions already show the event as unfinished, it also skips flows that were not edited
+// while the event waited.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone

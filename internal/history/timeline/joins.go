@@ -23,7 +23,7 @@ func isJoin(dest string) bool {
 // inMemory reports whether h is a join operation that wrote no record: the last part arriving, or the combined event leaving.
 func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
 
-// sameJoining reports whether a and b record the same completion of a join, which is recorded once for each joined part.
+// sameJoining reports whether a and b record the same completion of a join. Each joined event gets its own hop for that completion.
 func sameJoining(a, b *adminapi.Hop) bool {
 	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
 }
@@ -39,8 +39,8 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		// If a branch is still busy at the subscription that runs the join, mark the branch's location as uncertain. The combined
-		// event uses the same subscription, and so will overwrite that branch's entry in w.at.
+		// The combined event continues at the subscription that runs the join, and will overwrite its entry in w.at. If a branch is still
+		// busy at that subscription, we lose track of the branch, so mark its location as uncertain.
 		if w.isAtHost(h) {
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}

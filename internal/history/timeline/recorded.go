@@ -246,7 +246,7 @@ func (t *hopBuilder) seenBy() (steps []string) {
 	}
 	for i := range t.hops {
 		h := &t.hops[i]
-		// If the run completed although a step only ever failed, that step was removed. It has still seen the event.
+		// In a completed run, also list a step that only ever returned errors. It must have been removed since, but it did see the event.
 		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed
 		if h.IsCall() && h.Leg == adminapi.ToStep && passed && !slices.Contains(steps, h.Task) {
 			steps = append(steps, h.Task)

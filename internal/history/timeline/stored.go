@@ -76,7 +76,8 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	// untold[i] is set if only the store knows why event i waits: a removed flow, a limit, a newer version or an inner flow.
+	// untold[i] is set if event i waits for a reason that only the store knows: its flow was removed, or it waits for a limit, for a newer
+	// flow version or for a nested flow.
 	untold := make([]bool, len(seen.Events))
 	someCancelled := false
 	for i := range runs {
@@ -137,9 +138,9 @@ func withStoredCauses(positions, stored []adminapi.Now) {
 // ackedWithin is how long an event's record may remain in the store after its last hop.
 const ackedWithin = 3 * time.Second
 
-// seemsDone returns the index of a workflow run that appears finished although the store shows it waiting at n, or -1. A run can
-// appear finished because two kinds of wait record no attempt: waiting for an inner flow to start, and waiting for that flow's
-// answer to be stored for the outer flow.
+// seemsDone returns the index of a workflow run that looks finished from its recorded attempts, although the store shows it waiting at n.
+// It returns -1 if there is none. This happens because no attempt is recorded while a run waits for a nested flow to start, or for that
+// flow's answer to be stored.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -212,8 +213,8 @@ func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown &
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 
-// isOtherStep reports whether the stored positions name another step than n does for the same subscription, as after an edit to
-// the flow.
+// isOtherStep reports whether n and the store disagree about which step the event is at, although they name the same subscription. That
+// can happen after the flow was edited.
 func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
 	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
 		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step

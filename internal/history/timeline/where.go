@@ -245,7 +245,7 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 	}
 }
 
-// arrived records that the event has reached a subscription, and is no longer at the place that it came from.
+// arrived records that the event has reached h's subscription, and deletes the event's previous position.
 func (w *whereabouts) arrived(h *adminapi.Hop) {
 	w.reached[subscriptionOf(h)] = h.Start
 	if h.Travel != adminapi.Stored {

@@ -131,7 +131,8 @@ func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 	return own
 }
 
-// share copies e's hops and current whereabouts to the runs from history that they belong to. It returns true if e is then redundant.
+// share copies e's delivery attempts and current positions to the matching runs from history. It returns true if those runs now cover all
+// of e, so that e need not be shown separately.
 func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	hops := slices.Concat(e.Hops, e.UnderWay)
 	own := runsOf(hops, runs)

@@ -110,8 +110,8 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	// acts reports whether this server may update streams. Normally only the leader does. In a store without a catalog any server
-	// may, because the leader may have finished before a payload bucket was created.
+	// acts reports whether this server may update streams. Normally only the leader may. Without a catalog stream every server may,
+	// because the leader may have finished before a payload bucket was created, and would then never replicate that bucket.
 	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)

@@ -29,8 +29,9 @@ func diskSpace(dir string) (maxBytes, left int64, _ error) {
 	return percent * (100 - keepFree), int64(s.Bavail)*int64(s.Bsize) - min(lastFree, percent*keepFree/2), nil
 }
 
-// setAccountLimit sets the account's storage limit, which clients use to reject events and compute quotas. The server counts only
-// records, so the limit is lowered when Raft logs or other files use the space. Reloading the server's options resets the limit.
+// setAccountLimit sets the JetStream account's storage limit, which clients use to reject events and compute quotas. The server counts
+// only records against that limit, so we lower it when Raft logs or other files use up the disk. Call setAccountLimit again after
+// reloading the server's options, which resets the limit.
 func setAccountLimit(s *server.Server, members int) error {
 	config := s.JetStreamConfig()
 	if config == nil {

@@ -278,7 +278,7 @@ func (l *logger) Noticef(format string, v ...any) {
 	l.log.Debug(text)
 }
 
-// Fatalf records an error that would end a stand-alone server.
+// Fatalf logs an error that would make the nats-server binary exit, and saves the first such error in l.fatal.
 func (l *logger) Fatalf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	l.fatal.CompareAndSwap(nil, &text)

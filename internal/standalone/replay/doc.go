@@ -1,7 +1,7 @@
 // Package replay runs one captured event through its flow again, on this machine, and reports the outcome.
 //
 //	file --> capture.Read -------> the event --HTTP--> entry --> the step that failed --> ...
-//	    '--> manifest.LoadCapture --> table --> amend.go: each step once, and none that is elsewhere
+//	    '--> manifest.LoadCapture --> table --> amend.go: no retries, and no calls to remote steps
 //	                                                  |
 //	         the hops, dead letters and steps of a process of its own --> report.go
 //

@@ -42,6 +42,8 @@ var checkedElsewhere = map[string]string{
 	"docs/shadow.md":        "TestDocumentedShadowIsCompared",
 	"docs/installing.md":    "the tests of hack/dist, which build a release and render its chart",
 	"docs/answers.md":       "TestDocumentedWebServiceAsksAFlow",
+
+	"docs/tutorial-channel.md": "TestTheChannelTutorialCanBeFollowed in kube/e2etest",
 }
 
 var (

@@ -12,4 +12,5 @@
 // runs in Istio, these pods do too, with STRICT mutual TLS.
 //
 // The tests of hack/test-store are the exception: they destroy their cluster, so their services run in the test (site_test.go).
+// The test of the channel's tutorial runs Kafka on the test machine, too.
 package e2etest

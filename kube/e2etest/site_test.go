@@ -8,8 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,8 +26,7 @@ const (
 
 // site is a dedicated cluster for one test, plus a simulated shop. The shop runs in the test process, to outlive the cluster.
 type site struct {
-	t   *testing.T
-	dir string // working directory for commands
+	shell
 
 	shop      *ordershop.Shop
 	decisions chan struct{} // each value lets the shop approve, refuse or cancel one order
@@ -49,7 +46,7 @@ func newSite(t *testing.T) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &site{t: t, dir: t.TempDir(), decisions: make(chan struct{}, orders), mux: http.NewServeMux()}
+	c := &site{shell: shell{t: t, dir: t.TempDir()}, decisions: make(chan struct{}, orders), mux: http.NewServeMux()}
 	c.sh("$RENEW")
 	c.shop = &ordershop.Shop{
 		Orders: orders, Every: 10 * time.Millisecond,
@@ -89,48 +86,6 @@ func (c *site) dial(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{Timeout: time.Second}).DialContext(ctx, network, address+":80")
 	}
 	return nil, net.ErrClosed
-}
-
-func (c *site) say(what ...any) {
-	c.t.Helper()
-	c.t.Log(append([]any{time.Now().Format(time.TimeOnly)}, what...)...)
-}
-
-func (c *site) sh(script string) string {
-	c.t.Helper()
-	cmd := exec.Command("bash", "-eo", "pipefail", "-c", script)
-	cmd.Dir = c.dir
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		c.t.Fatalf("%s\n%v: %s", script, err, out)
-	}
-	return string(out)
-}
-
-// documented returns the first command block that contains text on a page of the manual.
-func (c *site) documented(page, text string) string {
-	c.t.Helper()
-	all, err := os.ReadFile("../../docs/" + page)
-	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(string(all), -1) {
-		if strings.Contains(m[1], text) {
-			return m[1]
-		}
-	}
-	c.t.Fatalf("%s has no command with %q: %v", page, text, err)
-	return ""
-}
-
-// prints waits until the output of a script matches a pattern, and returns that output.
-func (c *site) prints(script, pattern string) (out string) {
-	c.t.Helper()
-	await.Within(c.t, guard, script, func() error {
-		if out = c.sh(script + " || true"); regexp.MustCompile(pattern).MatchString(out) {
-			return nil
-		}
-		time.Sleep(time.Second)
-		return fmt.Errorf("it prints %q, want %s", out, pattern)
-	})
-	return out
 }
 
 // namespace makes a namespace, with a Sequence "plain" that leads to /end.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +19,8 @@ type Options struct {
 	// Dir holds the broker's data. It must exist and be empty, or hold the data of an earlier broker
 	// with the same addresses.
 	Dir string
+	// Host is the IP address in Broker.Address, for clients that cannot reach the default, 127.0.0.1.
+	Host string
 	// Secure adds a listener with TLS and SASL (PLAIN, SCRAM-SHA-256,
 	// SCRAM-SHA-512, OAUTHBEARER) on SecureAddress; see Secure.
 	Secure *Secure
@@ -64,6 +67,10 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 		}
 	}
 	b.Address = addresses[0]
+	if o.Host != "" {
+		_, port, _ := net.SplitHostPort(b.Address)
+		b.Address = net.JoinHostPort(o.Host, port)
+	}
 	if o.Secure != nil {
 		b.SecureAddress = addresses[2]
 	}

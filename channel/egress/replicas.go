@@ -1,7 +1,9 @@
 package egress
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"net"
 	"net/url"
 	"strings"
@@ -31,6 +33,8 @@ type Replicas interface {
 	Await(ctx context.Context, key string, limit int) (Replica, error)
 	// Present returns a channel that is closed once there is a pod, free or not.
 	Present() <-chan struct{}
+	// SetLimit overrides the limit of all calls that have one, including the calls that already wait.
+	SetLimit(limit int)
 }
 
 // Replica is a Server that is told the result of each call. It uses the URL's scheme. An empty Address means to call the URL itself.
@@ -85,6 +89,21 @@ func (c *Client) routeTo(e *endpoint, limit int) (w route) {
 		e.pool.limiter.atLeast(w.replicas.Len())
 	}
 	return w
+}
+
+// SetLimits applies t's concurrency limits to requests that are queued with an older version of t. Once it has been called for a
+// service, it must be called for each change of that service's limits.
+func (c *Client) SetLimits(t *Target) {
+	e, err := c.endpoint(t)
+	if err != nil {
+		return // Send will report the error
+	}
+	if w := c.routeTo(e, t.MaxInFlightPerPod); w.replicas != nil {
+		w.replicas.SetLimit(cmp.Or(t.MaxInFlightPerPod, math.MaxInt))
+	}
+	if l := e.pool.limiter; l.asked.Load() != int64(c.MaxConnsPerHost) { // otherwise nothing was sent under MaxInFlight
+		l.limitTo(cmp.Or(t.MaxInFlight, c.MaxConnsPerHost))
+	}
 }
 
 // routeOf returns the route of an event.

@@ -197,6 +197,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 	eng.panics.follow(v)
 	eng.Warner.traps.follow(v)
 	eng.hooks.Recorder.Follow(v)
+	eng.followLimits(former, v)
 	eng.Tables.Replace(v)
 	eng.noteVersions(former, v)
 	for uid, r := range eng.runners {

@@ -21,15 +21,16 @@ type Group struct {
 	allowed func(id string) bool // g.allows, bound once so that a pick does not allocate
 	size    atomic.Int64
 
-	mu      sync.Mutex
-	listed  []*member
-	byID    map[string]*member // the listed pods, and removed pods that still have calls
-	url     member             // stands in for pods that cannot be reached
-	alone   bool               // nothing is known but the URL
-	limit   int                // the per-pod limit passed to the latest Await
-	waiting []*waiter
-	present chan struct{} // closed when a pod appears; nil if nobody waits for that
-	picking struct {      // the arguments of allows
+	mu       sync.Mutex
+	listed   []*member
+	byID     map[string]*member // the listed pods, and removed pods that still have calls
+	url      member             // stands in for pods that cannot be reached
+	alone    bool               // nothing is known but the URL
+	limit    int                // the per-pod limit passed to the latest Await
+	override int                // the argument of SetLimit, or 0
+	waiting  []*waiter
+	present  chan struct{} // closed when a pod appears; nil if nobody waits for that
+	picking  struct {      // the arguments of allows
 		limit  int
 		anyway bool
 	}
@@ -120,6 +121,9 @@ func (g *Group) TakeWith(key string, limit int, headers []event.Attribute) egres
 
 // take reserves a pod. It picks a failing pod only if no pod is healthy, because trying is then better than waiting.
 func (g *Group) take(key string, limit int) *call {
+	if limit > 0 {
+		limit = cmp.Or(g.override, limit)
+	}
 	g.picking.limit, g.picking.anyway = limit, false
 	choice, ok := g.set.PickAmong(key, g.allowed, false)
 	if !ok && !slices.ContainsFunc(g.listed, func(m *member) bool { return g.leftOut(m) == "" }) {
@@ -162,6 +166,14 @@ func (g *Group) serve() {
 		close(g.present)
 		g.present = nil
 	}
+}
+
+// SetLimit implements egress.Replicas.
+func (g *Group) SetLimit(limit int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.override = limit
+	g.serve()
 }
 
 // Present implements egress.Replicas.

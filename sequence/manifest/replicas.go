@@ -57,6 +57,8 @@ func (s *Set) Servers() (all []servers.Declared) {
 		t, annotations := egress.Target{URL: svc.address}, ix.referents[key].annotations
 		annotations.Apply(&t)
 		d := servers.Declared{Service: servers.Service{Origins: []egress.Origin{t.Origin()}, Pods: local[key]}, Limited: t.MaxInFlightPerPod > 0}
+		scheme, _, _ := strings.Cut(svc.address, ":")
+		d.ID = scheme + " " + key.String() // queued calls keep their scheme, so they cannot follow the Service to another
 		if svc.apart || svc.byURL {
 			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
 		}

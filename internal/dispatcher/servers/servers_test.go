@@ -101,7 +101,7 @@ func (w *world) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 
 // has gives the Service a pod for each letter.
 func (w *world) has(letters string) {
-	s := Service{Origins: []egress.Origin{w.target.Origin()}}
+	s := Service{ID: "s", Origins: []egress.Origin{w.target.Origin()}}
 	for name := range strings.SplitSeq(letters, "") {
 		s.Pods = append(s.Pods, Pod{ID: name, Name: name, Address: name + ":80"})
 	}
@@ -204,6 +204,17 @@ func TestGroup_KeepsItsLimitWhilePodsComeAndGo(t *testing.T) {
 		w.Set(nil)
 		w.start(5, 0)
 		w.want(w.most, "url:2")
+	})
+}
+
+func TestGroup_KeepsItsLimitWhenItsURLChanges(t *testing.T) {
+	inWorld(t, 1, "ab", func(w *world) {
+		w.start(3, 0)
+		edited := egress.Target{URL: "http://b", MaxInFlightPerPod: 1}
+		w.Set([]Service{{ID: "s", Origins: []egress.Origin{edited.Origin()}, Pods: []Pod{{ID: "b", Address: "b:80"}}}})
+		w.start(1, 0) // the table changes after the View
+		send(w.client, &edited, time.Minute)
+		w.want(w.most, "a:1 b:1")
 	})
 }
 

@@ -17,6 +17,8 @@ import (
 
 // Service is one port of a Service. It must not change once a View has it.
 type Service struct {
+	// ID, if not empty, identifies a Service whose Origins can change. Its calls stay counted and queued across such a change.
+	ID string
 	// Origins are the addresses of the Service, the usual one first. If ByURL is set, an Origin with only a Host matches every port.
 	Origins []egress.Origin
 	Pods    []Pod
@@ -61,6 +63,8 @@ type View struct {
 	groups map[egress.Origin]*Group
 	byURL  map[egress.Origin]string
 	routes map[string]Route
+	byID   map[string]*Group
+	moved  map[egress.Origin]*Group // the origins that Services left in the latest Set, which the table may still name
 }
 
 // NewView returns an empty View. The caller must Close it if it calls Set or Replicas.
@@ -91,7 +95,12 @@ func (v *View) Use(p balance.Policy, off bool) error {
 func (v *View) Set(all []Service) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	old := v.groups
+	old, byID, kept := v.groups, map[string]*Group{}, map[*Group]bool{}
+	for _, s := range all {
+		if g := v.byID[s.ID]; g != nil && s.ByURL == "" {
+			kept[g] = true
+		}
+	}
 	v.groups, v.byURL = make(map[egress.Origin]*Group, len(old)), map[egress.Origin]string{}
 	for _, s := range all {
 		if first := s.Origins[0]; s.ByURL != "" {
@@ -99,19 +108,30 @@ func (v *View) Set(all []Service) {
 				v.byURL[o] = s.ByURL
 			}
 		} else if v.groups[first] == nil {
-			g := old[first]
+			g := v.byID[s.ID]
 			if g == nil {
-				g = v.groupAt(first)
+				if g = old[first]; g == nil || kept[g] {
+					g = v.NewGroup()
+				}
 			}
+			if s.ID != "" {
+				byID[s.ID] = g
+			}
+			g.moveTo(first)
 			g.Update(s.Pods)
 			for _, o := range s.Origins {
 				v.groups[o] = g
 			}
+		} else {
+			delete(kept, v.byID[s.ID])
 		}
 	}
+	v.byID, v.moved = byID, map[egress.Origin]*Group{}
 	for o, g := range old {
 		if now, why := v.find(o); now == nil && why == "" && g.isBusyAlone() {
 			v.groups[o] = g
+		} else if now != g && kept[g] {
+			v.moved[o] = g
 		} else if now != g {
 			g.Update(nil)
 		}
@@ -125,10 +145,10 @@ func (v *View) SetRoutes(all map[string]Route) {
 	v.routes = all
 }
 
-func (v *View) groupAt(o egress.Origin) *Group {
-	g := v.NewGroup()
+func (g *Group) moveTo(o egress.Origin) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.url.Address = net.JoinHostPort(o.Host, o.Port)
-	return g
 }
 
 // find returns the pods behind o or, if o must be called by its URL, the reason. Both are zero if o is unknown. v.mu must be held.
@@ -154,8 +174,9 @@ func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 	if g == nil && why == "" && limited {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if g = v.groups[o]; g == nil {
-			g = v.groupAt(o)
+		if g = cmp.Or(v.groups[o], v.moved[o]); g == nil {
+			g = v.NewGroup()
+			g.moveTo(o)
 			g.alone, v.groups[o] = true, g
 		}
 	}

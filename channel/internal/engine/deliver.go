@@ -372,29 +372,23 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	if err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}, target.Reference
 	}
-	res = intent.Guard(snd.r.work, &req, func() egress.Result {
-		if leg == flow.ToStep && target.Limited() {
-			req.BeforeSend = snd.r.eng.unlessCancelled(s, snd.at.Event, req.BeforeSend)
-		}
-		return snd.hops.send(snd.r.work, s, &req, link)
-	})
+	if leg == flow.ToStep && target.Limited() {
+		req.BeforeSend = eng.unlessCancelled(s, snd.at.Event)
+	}
+	res = intent.Guard(snd.r.work, &req, func() egress.Result { return snd.hops.send(snd.r.work, s, &req, link) })
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
 
 // errCancelledInQueue ends an attempt that has sent nothing. It matches context.Canceled, so that observers do not count a failure.
 var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
 
-// unlessCancelled returns a BeforeSend hook that fails if e's run is cancelled, and otherwise calls the given hook, if any. It catches
-// cancellations that happen while the request waits for a rate or concurrency limit.
-func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event, next func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
+// unlessCancelled returns a BeforeSend hook that fails if e's run was cancelled while the request waited for a limit.
+func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event) func(context.Context) error {
+	return func(context.Context) error {
 		if eng.hooks.Cancellations.IsCancelled(s, e) {
 			return errCancelledInQueue
 		}
-		if next == nil {
-			return nil
-		}
-		return next(ctx)
+		return nil
 	}
 }
 

@@ -259,7 +259,15 @@ func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egr
 	}
 	var res egress.Result
 	if _, ours := i.sender.r.eng.Sender.(*egress.Client); ours {
-		req.BeforeSend = i.store // store the intent at the last moment, not while the request is queued for a slot
+		check := req.BeforeSend
+		req.BeforeSend = func(ctx context.Context) error { // store the intent at the last moment, not while the request is queued for a slot
+			if check != nil {
+				if err := check(ctx); err != nil {
+					return err
+				}
+			}
+			return i.store(ctx)
+		}
 		res = send()
 	} else if i.store(ctx) == nil { // store the intent up front, because a custom Sender may ignore BeforeSend
 		res = send()

@@ -144,6 +144,12 @@ func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave fu
 	queue, end := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.fetching, func() { end(egress.ErrNoPlace) })
 	req.Queue, req.Ticket = queue, c.permit
+	req.BeforeSend = func(context.Context) error {
+		if c.rt.Runs.IsCancelled(c.step, c.attempt.Hop().Event) {
+			return egress.ErrNoPlace // this error counts as no attempt, and the activation's next turn ends the run
+		}
+		return nil
+	}
 	return func() {
 		stop()
 		end(nil)

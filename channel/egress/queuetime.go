@@ -47,3 +47,6 @@ func (q *QueueTime) stop() {
 	defer q.mu.Unlock()
 	q.waited, q.since = q.waited+time.Since(q.since), time.Time{}
 }
+
+// Queued returns Waited in whole milliseconds, for display. Taking a free slot lasts microseconds, which is no wait to show.
+func (r *Result) Queued() time.Duration { return r.Waited.Truncate(time.Millisecond) }

@@ -171,6 +171,9 @@ type Hop struct {
 	Late bool
 }
 
+// CallTime returns the duration of the call itself: Took, without the wait for a slot.
+func (h *Hop) CallTime() time.Duration { return max(0, h.Took-h.Result.Waited) }
+
 // IsTaskCall reports whether the hop is a call made by a workflow. The failure of such a call need not fail the run.
 func (h *Hop) IsTaskCall() bool { return h.Task != "" && h.Leg == ToStep && h.Halt == "" && !h.Final }
 

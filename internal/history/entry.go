@@ -170,6 +170,8 @@ type Step struct {
 	Pod string `json:"pod,omitempty"`
 	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
+	// Queued is the part of Took spent waiting for a slot, before the call was sent.
+	Queued time.Duration `json:"queuedNs,omitempty"`
 	// Pause is the delay until the next automatic retry, if there is one.
 	Pause time.Duration `json:"pauseNs,omitempty"`
 	// Again is set for a retry, even if Attempt is still 1. See Run.NumberAttempts.

@@ -109,6 +109,9 @@ func (c *coder) entry(e *history.Entry) {
 	if !c.atEnd() {
 		c.times(&e.Labelled)
 	}
+	for i := 0; i < len(e.Steps) && !c.atEnd(); i++ {
+		number(c, &e.Steps[i].Queued)
+	}
 }
 
 // atEnd reports whether the item being decoded has no more fields. Items in stored format 5 end early: they lack the newer fields.
@@ -122,6 +125,9 @@ func (c *coder) tapedStep(s *history.Step) {
 	if !c.atEnd() {
 		number(c, &s.ColdStart)
 		c.texts(&s.Pod)
+	}
+	if !c.atEnd() {
+		number(c, &s.Queued)
 	}
 }
 

@@ -78,8 +78,8 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 
 func TestDecode_ReadsTheEntriesOfOlderReleases(t *testing.T) {
 	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
-	// The last 3 bytes encode Step.ColdStart, Step.Pod and Entry.Labelled. The 2 before them encode Step.Caller and Entry.Files.
-	for _, newer := range []int{3, 5} {
+	// The last 4 bytes encode Step.ColdStart, Step.Pod, Entry.Labelled and Step.Queued. The 2 before them encode Step.Caller and Entry.Files.
+	for _, newer := range []int{1, 4, 6} {
 		var c coder
 		c.put(entryTag, func() {
 			c.entry(&want[0])

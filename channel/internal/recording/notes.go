@@ -97,7 +97,7 @@ func (n *notes) Sent(h *flow.Hop) {
 	step := history.Step{
 		Kind: history.Call, Task: h.Subscription.StepName(), Subscription: h.Subscription.Name, At: h.Start, Took: h.Took, Target: withoutQuery(h.Dest),
 		Attempt: h.Attempt, Status: h.Result.Status, Error: p.ErrorOf(h.Result), Pause: h.Pause, Again: h.Travel == flow.Stored && !tried.None(),
-		ColdStart: h.ColdStart, Pod: cmp.Or(h.Pod, h.Result.Pod),
+		ColdStart: h.ColdStart, Queued: h.Result.Queued(), Pod: cmp.Or(h.Pod, h.Result.Pod),
 	}
 	if h.Leg == flow.ToReply {
 		step.Kind = history.Reply

@@ -93,7 +93,7 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	}
 	step := history.Step{
 		Kind: history.Call, Task: e.Task, At: h.Start, Took: took, Method: h.Method, Target: h.Dest, Attempt: h.Attempt + c.retried,
-		Again: c.again, Status: res.Status, Pause: h.Pause, Abandoned: c.abandoned, ColdStart: h.ColdStart, Pod: res.Pod,
+		Again: c.again, Status: res.Status, Pause: h.Pause, Abandoned: c.abandoned, ColdStart: h.ColdStart, Queued: res.Queued(), Pod: res.Pod,
 	}
 	if c.flow() != "" && !e.Detached {
 		step.Caller = callerOf(c.flow(), flow.RunOf(c.event), c.key).ID

@@ -54,6 +54,8 @@ type Hop struct {
 	Answer string `json:"answer,omitempty"`
 	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
+	// Queued is the part of Took spent waiting for a slot, before the call was sent.
+	Queued time.Duration `json:"queuedNs,omitempty"`
 	// Slow is set if the call took several times longer than usual.
 	Slow bool `json:"slow,omitempty"`
 	// Pause is the delay between this failed attempt and the next one, or 0 if there is none.

@@ -176,7 +176,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 
 // add records one event's calls to the two steps.
 func (l *link) add(from, to *adminapi.Hop) {
-	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took-to.ColdStart)
+	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took-to.Queued-to.ColdStart)
 	if from.Reference {
 		l.linked += from.Bytes
 	}

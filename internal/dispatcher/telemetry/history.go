@@ -196,7 +196,9 @@ func (s *History) attempts(namespace string) (all []adminapi.Hop) {
 		nameRun(&h, u.Subscription, u.Event)
 		if !u.Called.IsZero() {
 			at := u.Called.UTC()
-			h.Called = &at
+			h.Called, h.Queued = &at, max(0, u.Called.Sub(u.Start)).Truncate(time.Millisecond)
+		} else {
+			h.Queued = h.Took
 		}
 		all = append(all, h)
 	})

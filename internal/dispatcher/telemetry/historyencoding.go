@@ -93,7 +93,7 @@ func encodeHop(b []byte, h *adminapi.Hop) []byte {
 	}
 	for _, n := range [...]uint64{
 		flagsOf(h), uint64(h.Start.UnixNano()), uint64(h.Took), uint64(h.Pause), uint64(h.Bytes), uint64(h.Attempt), uint64(h.Status), due,
-		uint64(h.ColdStart),
+		uint64(h.ColdStart), uint64(h.Queued),
 	} {
 		b = binary.AppendUvarint(b, n)
 	}
@@ -129,7 +129,7 @@ func decodeHop(d decoder) (h adminapi.Hop) {
 		at := time.Unix(0, int64(due)).UTC()
 		h.Due = &at
 	}
-	h.ColdStart = time.Duration(d.number())
+	h.ColdStart, h.Queued = time.Duration(d.number()), time.Duration(d.number())
 	for _, t := range texts(&h) {
 		*t = string(d.text())
 	}
@@ -152,7 +152,7 @@ func (d decoder) renamed() bool { return d[0]&renamed != 0 }
 func (d decoder) head() (h head) {
 	d.number() // skip the flags
 	h.end = int64(d.number() + d.number())
-	for range 6 { // skip Pause, Bytes, Attempt, Status, Due and ColdStart
+	for range 7 { // skip Pause, Bytes, Attempt, Status, Due, ColdStart and Queued
 		d.number()
 	}
 	h.namespace, h.source, h.id = d.text(), d.text(), d.text()

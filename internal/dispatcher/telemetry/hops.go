@@ -44,7 +44,7 @@ type watcher struct {
 // lineOf converts a hop to the admin API's type.
 func lineOf(h *channel.Hop) adminapi.Hop {
 	l := adminapi.Hop{
-		Start: h.Start, Took: h.Took, Pause: h.Pause, ColdStart: h.ColdStart,
+		Start: h.Start, Took: h.Took, Pause: h.Pause, ColdStart: h.ColdStart, Queued: h.Result.Queued(),
 		ID: h.Event.ID, Source: h.Event.Source, Type: h.Event.Type, Trace: traceID(h.Event), Bytes: h.Event.Size(), Reference: h.Reference,
 		Leg: h.Leg.String(), Travel: h.Travel.String(),
 		Namespace: h.Channel.Namespace, Channel: h.Channel.Name, Subscription: h.Subscription.Name, Step: h.Subscription.StepName(),

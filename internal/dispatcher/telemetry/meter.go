@@ -212,7 +212,7 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 		*p = part{at: at}
 	}
 	p.calls++
-	p.took += max(0, h.Took-h.Result.Waited)
+	p.took += h.CallTime()
 	if m.hour != nil {
 		m.hour.add(m.last, h.Result.Err != nil)
 	}
@@ -228,7 +228,7 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 	case h.Travel == channel.ShortCircuited:
 		p.direct++
 	}
-	return m.slow(h.Took - h.ColdStart)
+	return m.slow(h.CallTime() - h.ColdStart)
 }
 
 // A call is slow if it takes more than slowTimes its step's average, and at least minSlow.

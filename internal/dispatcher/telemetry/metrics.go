@@ -206,7 +206,7 @@ func (m *Metrics) Hop(h *channel.Hop) {
 		return
 	}
 	s := m.seriesOf(h)
-	s.took.Observe((h.Took - h.Result.Waited).Seconds())
+	s.took.Observe(h.CallTime().Seconds())
 	s.attempts.Inc()
 	if h.Attempt > 1 && !h.Stores {
 		m.retries.WithLabelValues(h.Channel.Namespace, h.Channel.Name, h.Subscription.Name, h.Leg.String()).Inc()

@@ -98,9 +98,9 @@ func (s *taskMeters) hop(h *channel.Hop) {
 	if m.calls[status] == nil {
 		m.calls[status] = s.calls.WithLabelValues(append(m.labels[:3:3], statusLabel(status))...)
 	}
-	m.calls[status].Observe((h.Took - h.Result.Waited).Seconds())
+	m.calls[status].Observe(h.CallTime().Seconds())
 	p.Calls++
-	if p.Took += max(0, h.Took-h.Result.Waited); h.Result.Err != nil && !errors.Is(h.Result.Err, flow.ErrAbandoned) {
+	if p.Took += h.CallTime(); h.Result.Err != nil && !errors.Is(h.Result.Err, flow.ErrAbandoned) {
 		p.Failed++
 	}
 }

@@ -45,7 +45,7 @@ type Tally struct {
 	Steps  time.Duration // time in which at least one step was working
 	Cold   time.Duration // time spent only waiting for pods to start
 	Pauses time.Duration // time spent only waiting for a retry
-	Waits  time.Duration // time spent only waiting for a person, a join or delayed delivery
+	Waits  time.Duration // time spent only waiting for a slot, a person, a join or delayed delivery
 	Hidden time.Duration // time spent in calls that the timeline leaves out
 	Rest   time.Duration // remaining time, spent in Sidestep and the network
 
@@ -87,7 +87,8 @@ func (j *Journey) Tally() Tally {
 		} else if h.Travel == adminapi.InPod && h.Leg == adminapi.ToStep {
 			t.InPod++
 		}
-		busy, working = append(busy, span{start, start + h.Took}), append(working, span{start + h.ColdStart, start + h.Took})
+		called := start + h.Queued
+		busy, working = append(busy, span{called, start + h.Took}), append(working, span{called + h.ColdStart, start + h.Took})
 		if last, again := tried[h.Leg+h.Dest]; again && h.Attempt > 1 {
 			pauses = append(pauses, span{last, start})
 		}
@@ -108,7 +109,7 @@ func (j *Journey) Tally() Tally {
 	return t
 }
 
-// waits returns the periods that the event spent in a join, awaiting a late answer or delayed delivery, or as a dead letter.
+// waits returns the periods that the event spent in a join, awaiting a slot, a late answer or delayed delivery, or as a dead letter.
 func (j *Journey) waits() (all []span) {
 	begin, end := j.begin(), j.end()
 	began := make(map[string]time.Duration) // start of each wait, by join key; for dead letters, by subscription or Sequence
@@ -119,6 +120,9 @@ func (j *Journey) waits() (all []span) {
 			if key = subscriptionOf(h); isSequence(channelOf(h)) { // an edit may move a dead letter to another subscription
 				key, _ = adminapi.FlowOf(channelOf(h))
 			}
+		}
+		if h.Queued > 0 && !stores(h) {
+			all = append(all, span{start, start + h.Queued})
 		}
 		since, waits := began[key]
 		switch {

@@ -121,7 +121,7 @@ func (t *hopBuilder) marker(ending, at string, when time.Time) adminapi.Hop {
 func (t *hopBuilder) step(s *history.Step) {
 	h := t.marker("", s.Task, s.At)
 	h.Took, h.Dest, h.Input, h.Output = s.Took, s.Target, s.Input, s.Output
-	h.Pause, h.Abandoned, h.ColdStart, h.Pod = s.Pause, s.Abandoned, s.ColdStart, s.Pod
+	h.Pause, h.Abandoned, h.ColdStart, h.Queued, h.Pod = s.Pause, s.Abandoned, s.ColdStart, s.Queued, s.Pod
 	switch s.Kind {
 	case history.Task:
 		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})

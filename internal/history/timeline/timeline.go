@@ -148,6 +148,9 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	if h.Reference {
 		r.byReference(h)
 	}
+	if h.Queued > 0 && !h.UnderWay {
+		r.remark, r.short = strings.TrimPrefix(r.remark+", queued "+terminal.Brief(h.Queued), ", "), cmp.Or(r.short, r.remark)
+	}
 	if h.ColdStart > 0 {
 		waited := terminal.Brief(h.ColdStart) + " for a pod"
 		r.remark, r.short = strings.TrimPrefix(r.remark+", waited "+waited, ", "), waited

@@ -154,6 +154,16 @@ func TestDraw_TellsAColdStartFromASlowStep(t *testing.T) {
 	}
 }
 
+func TestDraw_TellsAQueueFromASlowStep(t *testing.T) {
+	t.Parallel()
+	h := seen(0, 4_000_000, "step", adminapi.Stored, "http://a", 1, 200)
+	h.Queued = 3 * time.Second
+	got, queued := new(Drawer).Draw(&Journey{Hops: []adminapi.Hop{h}}), terminal.Brief(h.Queued)
+	if !strings.Contains(got, "queued "+queued) || !strings.Contains(got, "steps "+terminal.Brief(time.Second)+" + waits "+queued) {
+		t.Errorf("got\n%s", got)
+	}
+}
+
 func TestABarStaysWithinItsRoom(t *testing.T) {
 	t.Parallel()
 	var d Drawer

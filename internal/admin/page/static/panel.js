@@ -51,7 +51,8 @@ function attempt(hop, number) {
   return h("li", null,
     h("p", null, h("b", { class: `status ${bad ? "faulted" : number && !hop.underWay && !hop.abandoned ? "completed" : "unfinished"}` }, number > 0 && `${number}. `, outcome),
       h("span", { class: "about" }, clock(hop.start), number > 0 && ` · ${brief(hop.tookNs / 1e6)}`)),
-    h("p", { class: "about" }, [hop.dest, hop.coldStartNs && `waited ${brief(hop.coldStartNs / 1e6)} for a pod`,
+    h("p", { class: "about" }, [hop.dest, !hop.underWay && hop.queuedNs && `queued ${brief(hop.queuedNs / 1e6)}`,
+      hop.coldStartNs && `waited ${brief(hop.coldStartNs / 1e6)} for a pod`,
       hop.due && `until ${clock(hop.due)}`, hop.pauseNs && `next attempt after ${brief(hop.pauseNs / 1e6)}`].filter(Boolean).join(", ")),
     hop.answer && !hop.output && h("q", null, hop.answer.trim()), datum("Input", hop.input), datum("Output", hop.output))
 }

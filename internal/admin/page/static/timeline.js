@@ -228,6 +228,7 @@ function said(hop) {
     stores(hop) && !failed(hop) ? (isKept(hop) ? "in the store" : hop.late ? (hop.answered ? "the wait is over" : "waits for it") : "") : hop.underWay ? "has it now" : hop.why || (hop.status ? `answered ${hop.status}` : "no answer"),
     hop.late && hop.leg === "step" && "answers later",
     hop.answered && !hop.late && "with an event",
+    !hop.underWay && hop.queuedNs && `queued ${brief(hop.queuedNs / 1e6)}`,
     hop.coldStartNs && `waited ${brief(hop.coldStartNs / 1e6)} for a pod`,
     hop.slow && "slower than usual",
     hop.reference && (hop.travel === "colocated" ? "by reference" : `${size(hop.bytes)} by reference`),

@@ -167,6 +167,7 @@ interface Hop {
   error?: string
   answer?: string
   coldStartNs?: number
+  queuedNs?: number
   slow?: boolean
   pauseNs?: number
   answered?: boolean

@@ -69,6 +69,12 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		}
 	}
 	adminapi.WithAttempts(all, attempts)
+	for i := range all {
+		r := &all[i]
+		if (r.Reason == adminapi.ForTurn && r.Because == "" || r.Reason == adminapi.ForLimit) && adminapi.LacksPod(o.Servers(stored[i].Step.Subscription)) {
+			r.Because = adminapi.NoReadyPod
+		}
+	}
 	if c.ID+c.Entry != "" && c.Reason+c.After+c.Type+c.Task == "" {
 		all = append(all, o.cancelled(&c)...)
 	}

@@ -146,8 +146,11 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 		n.Because, n.Next = s.Problem, nil
 		return
 	}
-	if w.Backlog != nil && n.Because == "" {
-		if s = w.Backlog(s); s != nil && s.Lag > 1 {
+	awaitsPods := s.Limit != nil && s.Limit.PerPod > 0 // then even an event whose last attempt failed waits for a pod
+	if w.Backlog != nil && (n.Because == "" || awaitsPods) {
+		if s = w.Backlog(s); s != nil && adminapi.LacksPod(s.Servers) {
+			n.Because = adminapi.NoReadyPod
+		} else if s != nil && s.Lag > 1 && n.Because == "" {
 			n.Because = waits(s.Lag) + inBacklog
 		}
 	}

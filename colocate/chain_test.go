@@ -734,3 +734,14 @@ func TestAMapIsReplacedUnderLoad(t *testing.T) {
 		t.Errorf("the last step was called %d times, want %d", got, n)
 	}
 }
+
+func TestAHopHasItsPodsName(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t, "a", "b")
+	w.pod("uid", nil, w.steps...)
+	w.m.Pods[0].Name = "name"
+	w.apply("uid")
+	w.publish(ev("1"))
+	w.settled()
+	wantStory(t, w, "step a name stored 200; step b name colocated 200: completed")
+}

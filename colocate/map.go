@@ -31,6 +31,8 @@ type Service struct {
 type Pod struct {
 	// ID identifies the pod within this process. It is the pod's UID, if the pod has one.
 	ID string
+	// Name is shown to operators. If it is empty, ID is shown.
+	Name string
 	// UID must match the UID that the sidecar reports. "" accepts any.
 	UID       string
 	Namespace string

@@ -107,7 +107,7 @@ func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.P
 }
 
 func (a *attempt) lost(err error) channel.PodResult {
-	return channel.PodResult{Outcome: channel.PodLost, Pod: a.pod.ID, Err: err}
+	return channel.PodResult{Outcome: channel.PodLost, Pod: a.pod.ID, PodName: a.pod.Name, Err: err}
 }
 
 // done reports the outcome to the balancer.
@@ -133,7 +133,7 @@ func (a *attempt) done(r balance.Result, got *egress.Result) {
 // result returns the outcome for the engine. The second result is false if nothing was run.
 func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	o := &a.outcome
-	res := channel.PodResult{Pod: a.pod.ID, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
+	res := channel.PodResult{Pod: a.pod.ID, PodName: a.pod.Name, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
 	if o.Kind != wire.Busy && o.Reason != wire.NotMine {
 		res.Order = a.order()
 	}

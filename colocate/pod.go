@@ -72,7 +72,7 @@ func newPod(p Pod) *pod {
 
 // same reports whether nothing about the Pod has changed.
 func (p *pod) same(q *Pod) bool {
-	return p.ID == q.ID && p.UID == q.UID && p.Namespace == q.Namespace && p.Sidecar == q.Sidecar && p.Certificate == q.Certificate &&
+	return p.ID == q.ID && p.Name == q.Name && p.UID == q.UID && p.Namespace == q.Namespace && p.Sidecar == q.Sidecar && p.Certificate == q.Certificate &&
 		p.Zone == q.Zone && p.Weight == q.Weight && p.OnDemand == q.OnDemand && p.StandIn == q.StandIn && maps.Equal(p.Ports, q.Ports)
 }
 

@@ -144,7 +144,7 @@ func (f *standInFinder) find(called map[string]bool) *StandIns {
 // use adds the stand-in with the given KIngress to m, as a pod that runs the given steps. It returns the stand-in's host.
 func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) string {
 	host, uid := f.hosts(in.namespace, in.name)[0], standin.PodUID(in.namespace, in.name, in.claims)
-	p := colocate.Pod{ID: uid, UID: uid, Namespace: in.namespace, Sidecar: "http://" + host, OnDemand: true, StandIn: true, Ports: make(map[string]uint16)}
+	p := colocate.Pod{ID: uid, Name: in.name, UID: uid, Namespace: in.namespace, Sidecar: "http://" + host, OnDemand: true, StandIn: true, Ports: make(map[string]uint16)}
 	for _, s := range steps {
 		name := in.namespace + "/" + s.Service
 		p.Ports[name], m.Services = s.Port, append(m.Services, colocate.Service{Name: name, Hosts: f.hosts(in.namespace, s.Service)})

@@ -124,7 +124,7 @@ func (f *finder) pod(p *corev1.Pod) {
 	f.carriers[key(p.Namespace, p.Name)] = &carrier{
 		pod: p, sidecar: port, conflicting: make(map[string]bool),
 		out: colocate.Pod{
-			ID: string(p.UID), UID: string(p.UID), Namespace: p.Namespace, Weight: f.weight(p),
+			ID: string(p.UID), Name: p.Name, UID: string(p.UID), Namespace: p.Namespace, Weight: f.weight(p),
 			Sidecar: scheme + net.JoinHostPort(p.Status.PodIP, strconv.Itoa(int(port))), Certificate: certificate,
 			Ports: make(map[string]uint16),
 		},

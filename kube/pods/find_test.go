@@ -34,7 +34,7 @@ func TestTwoServicesThatSelectTheSamePodShareItsSidecar(t *testing.T) {
 			{Name: "n/resize:80", Hosts: []string{"resize.n", "resize.n.svc", "resize.n.svc.cluster.local"}},
 		},
 		Pods: []colocate.Pod{{
-			ID: "uid-0", UID: "uid-0", Namespace: "n", Sidecar: "http://10.0.0.7:9300", Zone: "west", Weight: 1,
+			ID: "uid-0", Name: "pics-0", UID: "uid-0", Namespace: "n", Sidecar: "http://10.0.0.7:9300", Zone: "west", Weight: 1,
 			Ports: map[string]uint16{"n/resize:80": 9101, "n/caption:80": 9102},
 		}},
 	}

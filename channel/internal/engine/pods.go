@@ -74,7 +74,8 @@ const (
 // PodResult is a pod's answer.
 type PodResult struct {
 	Outcome PodOutcome
-	Pod     string
+	// Pod is the pod's ID. PodName, if not empty, is shown in its place.
+	Pod, PodName string
 	// Ran is the number of steps that succeeded.
 	Ran int
 	// Order lists the steps that ran, and then the next step if the pod stopped early. It is set only if the Chain has Followers.
@@ -315,7 +316,7 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	for _, took := range res.Took {
 		beside -= took
 	}
-	h.Pod = res.Pod
+	h.Pod = cmp.Or(res.PodName, res.Pod)
 	visit := t.sender.visit
 	if visit != nil && len(res.Took) > 0 { // count the wait for the pod as the first step's time, not as overhead
 		h.ColdStart = min(visit.Called(h, beside+res.Took[0], res.seen(0)), max(0, beside))

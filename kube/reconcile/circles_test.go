@@ -38,7 +38,7 @@ func TestTheConditionOfACircleGoesWhenItHasEnded(t *testing.T) {
 		t.Fatalf("during the circle the condition is %+v", is)
 	}
 
-	d.pollCircles(t.Context())
+	d.pollWarnings(t.Context())
 	if len(d.changed) != 1 || (<-d.changed).Object.Name != "b" {
 		t.Error("the Broker's channel is not reconciled")
 	}
@@ -46,7 +46,7 @@ func TestTheConditionOfACircleGoesWhenItHasEnded(t *testing.T) {
 	if is := w.c.Conditions().GetCondition(v1alpha1.ConditionCircleFree); is != nil {
 		t.Errorf("after the circle the condition is %+v", is)
 	}
-	if d.pollCircles(t.Context()); len(d.changed) > 0 {
+	if d.pollWarnings(t.Context()); len(d.changed) > 0 {
 		t.Error("the channel is reconciled though nothing has changed")
 	}
 }
@@ -58,7 +58,7 @@ func TestLimitsKept_IsFalseWhileADispatcherSaysSo(t *testing.T) {
 	w.c.Namespace, w.c.Name = "ns", "c"
 	for _, want := range []bool{true, false} {
 		w.limitsKept()
-		if d.pollCircles(t.Context()); w.c.Conditions().GetCondition(v1alpha1.ConditionLimitsKept).IsFalse() != want || len(d.changed) != 1 {
+		if d.pollWarnings(t.Context()); w.c.Conditions().GetCondition(v1alpha1.ConditionLimitsKept).IsFalse() != want || len(d.changed) != 1 {
 			t.Errorf("%d reconciliations, conditions %+v", len(d.changed), w.c.Status.Conditions)
 		}
 	}

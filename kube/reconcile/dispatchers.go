@@ -223,7 +223,7 @@ func (r *Dispatchers) Start(ctx context.Context) error {
 	defer r.caller.Client.CloseIdleConnections()
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watching.Go(func() { panics.Restart(ctx, r.Logger, "circles", r.watchCircles) })
+	watching.Go(func() { panics.Restart(ctx, r.Logger, "circles", r.watchWarnings) })
 	panics.Restart(ctx, r.Logger, "dispatchers", r.askWhileAwaited)
 	return nil
 }

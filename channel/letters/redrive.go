@@ -45,7 +45,7 @@ func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, repo
 // DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
 func (st *Store) DropLetters(ctx context.Context, c LetterChoice, report func(LetterProgress)) error {
 	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(l *letterLog, _ *backend.Delivery, letter *Letter) error {
-		if engine, ok := st.Engine.(dropper); ok && l.step != nil && letter.Event != nil && !letter.Answered {
+		if engine, ok := st.Engine.(dropper); ok && l.step != nil && letter.Event != nil && !letter.Answered && st.ownsFiles(ctx, l.step, letter.Event) {
 			engine.Dropped(l.step, letter.Event)
 		}
 		return nil
@@ -249,6 +249,9 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r, err := st.revived(st.Working, l, &rec.Record, &letter, added != nil)
 	if err != nil {
 		return err
+	}
+	if err := st.NoteCopy(st.Working, l.step, letter.Event); err != nil {
+		return fmt.Errorf("%w, as the payload store is full or away: %w", errStays, err)
 	}
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup

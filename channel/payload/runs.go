@@ -10,6 +10,10 @@ import (
 
 // The stored state of a workflow run can contain further claims; see channel/internal/workflows/runfiles.
 
+// RenewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
+// this can be checked without parsing the run.
+const RenewAttribute = "sidesteprenew"
+
 // RunRenewer extends the lifetime of a stored workflow run's files, before the run is written to channel c.
 type RunRenewer interface {
 	RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error)

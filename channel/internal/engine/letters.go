@@ -131,6 +131,10 @@ func (out *writer) keepLetter(s *flow.Step) error {
 	p := flow.Progress{Leg: flow.ToDeadLetter}
 	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
 	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
+	// Another process may have stored the same dead letter before it died. An outage of the payload store must not hold up this letter.
+	if s.Workflow != nil && !out.in.view().OthersUntil(out.in.received, eng.hooks.LastDeathAfter).IsZero() {
+		_ = eng.Letters.NoteCopy(out.r.work, s, h.Event)
+	}
 	// If forwarding the answer failed, store the answer too, so that a redrive need not run the step again.
 	err := out.storeInSideLog(s, sidelog.DeadLetters, h.Event, out.at.Reply, &p, cause)
 	if out.at.Reply != nil && (errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)) {

@@ -18,10 +18,6 @@ import (
 // The sweeper keeps an expired payload while any record stored before the expiry is still unacked. So a file lives as long as its
 // run, provided that the file is renewed each time the run is stored, just like an event's payload.
 
-// renewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
-// this can be checked without parsing the run.
-const renewAttribute = "sidesteprenew"
-
 // Renew extends the life of files that expire soon, and re-signs all files with the current key. It returns the run with its next
 // renewal time set. After an error it still returns the run, with the renewal due immediately.
 func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.File) (_ *event.Event, err error) {
@@ -46,11 +42,11 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 		}
 		left = min(left, time.Until(claim.Expires))
 	}
-	return run.With(event.Attribute{Name: renewAttribute, Value: strconv.FormatInt(time.Now().Add(left/2).Unix(), 10)}), payload.Error(err)
+	return run.With(event.Attribute{Name: payload.RenewAttribute, Value: strconv.FormatInt(time.Now().Add(left/2).Unix(), 10)}), payload.Error(err)
 }
 
 // WithoutFiles returns a copy of a stored run whose files Renewer and Discarder ignore.
-func WithoutFiles(run *event.Event) *event.Event { return run.Drop(renewAttribute) }
+func WithoutFiles(run *event.Event) *event.Event { return run.Drop(payload.RenewAttribute) }
 
 // Owned returns the payloads that only this run uses, keyed by object name. Several files may share one object.
 func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
@@ -115,7 +111,7 @@ type Renewer struct{ Claims *payload.Claims }
 
 // RenewRun implements payload.RunRenewer.
 func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error) {
-	due := run.Get(renewAttribute)
+	due := run.Get(payload.RenewAttribute)
 	if due == "" || r.Claims == nil {
 		return run, nil
 	}
@@ -138,7 +134,7 @@ type Discarder struct {
 
 // Cancelled deletes the files of a run that was cancelled. Files that it cannot find are left to the sweeper.
 func (d Discarder) Cancelled(ctx context.Context, c *flow.Channel, run *event.Event) {
-	if run.Get(renewAttribute) == "" || !d.Signer.IsStoredRun(c, run) {
+	if run.Get(payload.RenewAttribute) == "" || !d.Signer.IsStoredRun(c, run) {
 		return
 	}
 	files, _ := filesOf(ctx, run)

@@ -18,7 +18,7 @@ func RenewRecord(ctx context.Context, store *claimcheck.Checkroom, log string, r
 		return err
 	}
 	run, notEvent := event.FromRecord(rec)
-	if notEvent != nil || run.Type != flow.StoredRunType || run.Get(renewAttribute) == "" {
+	if notEvent != nil || run.Type != flow.StoredRunType || run.Get(payload.RenewAttribute) == "" {
 		return nil
 	}
 	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: store})

@@ -109,6 +109,11 @@ func (d *Dispatcher) Room(c *Channel) error {
 	return d.engine.Capacity(c)
 }
 
+// ReserveBacklog fails unless n more events fit within c.MaxBacklog, which must be set. Call release once they are stored.
+func (d *Dispatcher) ReserveBacklog(ctx context.Context, c *Channel, n int64) (release func(), _ error) {
+	return d.engine.ReserveBacklog(ctx, c, n)
+}
+
 // Full returns the number of channels that have no capacity for more events.
 func (d *Dispatcher) Full() (n int) { return d.engine.Full() }
 

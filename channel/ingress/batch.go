@@ -48,6 +48,16 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 			return refuse(i, e, "no event of the batch is stored", err)
 		}
 	}
+	if n, most := int64(len(events)), x.channel.MaxBacklog; n > 1 && most > 0 {
+		if n > most {
+			return Refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("the batch has %d events, and maxBacklog is %d: split it", n, most))
+		}
+		release, err := x.Dispatcher.ReserveBacklog(x.request.Context(), x.channel, n)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
 	allRepeats := len(events) > 0
 	for i, text := range events {
 		e, err := x.decode(text)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
@@ -63,4 +64,22 @@ func TestBatch_IsCheckedWholeAndStoredEventByEvent(t *testing.T) {
 	if slices.Sort(got); !slices.Equal(got, []string{"a1", "a1", "b" + large, "c" + large}) || len(keys) != 3 {
 		t.Errorf("the step got %.20q with the keys %v", got, keys)
 	}
+}
+
+func TestBatch_InGzipStaysWithinMaxBacklog(t *testing.T) {
+	t.Parallel()
+	f, c := newFixture(t).serve(), aChannel()
+	c.MaxBacklog, c.Subscriptions = 5, []*channel.Subscription{{UID: group, Namespace: "ns", Name: "s", Paused: true, Subscriber: &egress.Target{URL: f.url}}}
+	f.apply(c)
+	post := func(n int) answer {
+		events := strings.Repeat(`,{"specversion": "1.0", "id": "a", "source": "/s", "type": "t"}`, n)
+		return f.postWith(gzipped("["+events[1:]+"]"), "Content-Type", "application/cloudevents-batch+json", "Content-Encoding", "gzip")
+	}
+	post(100).want(t, http.StatusRequestEntityTooLarge, "", "inflated")
+	post(6).want(t, http.StatusRequestEntityTooLarge, "", "maxBacklog")
+	post(3).want(t, http.StatusAccepted, "")
+	post(3).want(t, http.StatusServiceUnavailable, "5")
+	post(2).want(t, http.StatusAccepted, "")
+	f.wantStored(5)
+	f.wantBudgetFree()
 }

@@ -5,19 +5,24 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// inflates reports whether ingress must decompress the body, which is the case for gzipped workflow input. There are two exceptions.
-// Events from another dispatcher must stay as they were signed. And a workflow that takes raw input (KeepsInput) decompresses the input
-// itself, unless it is a webhook.
+// inflates reports whether ingress must decompress the body, because the body is in gzip and has to be parsed. Events from another
+// dispatcher have to stay as they were signed.
 func (x *exchange) inflates() bool {
-	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
-		(!x.channel.KeepsInput || x.channel.Webhook != nil)
+	return gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
+		(x.parsesInput() || event.IsStructured(x.request.Fields))
 }
 
-// inflate decompresses gzipped workflow input and hides the Content-Encoding header.
+// parsesInput reports whether the channel is a workflow that takes its input as a value. Other workflows decompress it in their runs.
+func (x *exchange) parsesInput() bool {
+	return x.channel.IsWorkflow() && (!x.channel.KeepsInput || x.channel.Webhook != nil)
+}
+
+// inflate decompresses the body if needed, and then hides the Content-Encoding header.
 func (x *exchange) inflate(b *body) error {
 	if !x.inflates() {
 		return nil

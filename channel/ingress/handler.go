@@ -364,7 +364,9 @@ func (x *exchange) limits() (memory int, all int64) {
 	memory = cmp.Or(x.MaxBodyBytes, x.MaxEventBytes)
 	// A body whose signature is checked, or that is decompressed, must fit in memory.
 	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) {
-		memory = min(memory, workflow.MaxData)
+		if x.channel.Webhook != nil || x.parsesInput() {
+			memory = min(memory, workflow.MaxData)
+		}
 		return memory, int64(memory)
 	}
 	length := x.request.Length()

@@ -64,7 +64,7 @@ func TestHeadersThatTravelAndThoseThatDoNot(t *testing.T) {
 	}
 }
 
-// Compressed data is delivered unchanged, with its Content-Encoding. A structured event must be parsed, so it may not be compressed.
+// Compressed data is delivered unchanged, with its Content-Encoding. A structured event must be parsed, so it may be in gzip only.
 func TestCompressedDataArrivesWithItsEncoding(t *testing.T) {
 	t.Parallel()
 	var zipped bytes.Buffer
@@ -79,9 +79,11 @@ func TestCompressedDataArrivesWithItsEncoding(t *testing.T) {
 		t.Errorf("%d bytes came with the encoding %q", len(got.body), got.header.Get("Content-Encoding"))
 	}
 	f.post(zipped.String(), func(r *http.Request) {
-		r.Header.Set("Content-Encoding", "gzip")
+		r.Header.Set("Content-Encoding", "br")
 		r.Header.Set("Content-Type", "application/cloudevents+json")
 	}).want(t, http.StatusUnsupportedMediaType, "", "uncompressed", "binary mode")
+	f.postWith(gzipped(`{"specversion": "1.0", "id": "2", "source": "s", "type": "t"}`), "Content-Encoding", "gzip", "Content-Type", "application/cloudevents+json").
+		want(t, http.StatusAccepted, "")
 }
 
 // Internal headers sent by a client must not reach the log, where they would be trusted.

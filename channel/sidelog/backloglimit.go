@@ -23,6 +23,9 @@ type BacklogLimits struct {
 
 	over    atomic.Pointer[map[string]*BacklogError] // channels at their limit, keyed by log; nil if there are none
 	running sync.Mutex                               // held by the running Watch
+
+	mu      sync.Mutex
+	batches map[string]int64 // events of the batches that are being stored, by log
 }
 
 // backlogPoll is how often the backlog of a channel with a limit is checked.
@@ -57,6 +60,34 @@ func (l *BacklogLimits) Room(c *flow.Channel) error {
 		}
 	}
 	return nil
+}
+
+// Reserve makes room for a batch of n events in c's backlog, until release is called. It counts the backlog anew, because many
+// batches can arrive between two polls.
+func (l *BacklogLimits) Reserve(ctx context.Context, c *flow.Channel, n int64) (release func(), _ error) {
+	reserved := l.addBatch(c.LogName(), n)
+	release = func() { l.addBatch(c.LogName(), -n) }
+	events, err := largestBacklog(ctx, l.Backend, c)
+	if err == nil && events+reserved > c.MaxBacklog {
+		err = &BacklogError{Channel: c.LogName(), Events: events + reserved - n, Limit: c.MaxBacklog}
+	}
+	if err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+func (l *BacklogLimits) addBatch(log string, n int64) (total int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.batches == nil {
+		l.batches = map[string]int64{}
+	}
+	if l.batches[log] += n; l.batches[log] == 0 {
+		delete(l.batches, log)
+	}
+	return l.batches[log]
 }
 
 // Needed reports whether a channel of the current table has a limit.

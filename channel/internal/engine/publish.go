@@ -214,6 +214,13 @@ func (eng *Engine) Capacity(c *flow.Channel) error {
 	return eng.Backend.Room(c.LogName())
 }
 
+// ReserveBacklog calls sidelog.BacklogLimits.Reserve with the timeout of a publish.
+func (eng *Engine) ReserveBacklog(ctx context.Context, c *flow.Channel, n int64) (release func(), _ error) {
+	ctx, cancel := context.WithTimeout(ctx, PublishHorizon)
+	defer cancel()
+	return eng.backlogs.Reserve(ctx, c, n)
+}
+
 // Full returns the number of channels that have no capacity for more events.
 func (eng *Engine) Full() (n int) {
 	v := eng.Tables.Hold()

@@ -95,7 +95,24 @@ func setsAuthorizer(d *appsv1.Deployment) bool {
 
 // Respect sets the Guard that decides which gateways must not be bypassed. With nil, the default, all may be bypassed.
 func (r *Router) Respect(g Guard) {
-	r.guard.Store(&g)
+	r.guards.Store(&guards{calls: g, standIns: g})
+	r.markDirty()
+}
+
+type guards struct{ calls, standIns Guard }
+
+// RespectForStandIns lets calls bypass every gateway, but allows no stand-in behind a gateway that g knows to be guarded. A gateway
+// about which g is unsure counts as open, since the operator has no other way to say so.
+func (r *Router) RespectForStandIns(g Guard) {
+	r.guards.Store(&guards{standIns: func(class string) error {
+		switch why := g(class); {
+		case errors.Is(why, errAuthorizes):
+			return why
+		case errors.Is(why, errMeshOnTheWay):
+			return errMesh
+		}
+		return nil
+	}})
 	r.markDirty()
 }
 

@@ -42,10 +42,10 @@ type Router struct {
 	prober *prober
 	view   *servers.View
 
-	guard atomic.Pointer[Guard]
-	steps atomic.Pointer[channel.Table]
-	table atomic.Pointer[table] // nil unless Run is running
-	dirty chan struct{}         // requests an update; capacity 1
+	guards atomic.Pointer[guards]
+	steps  atomic.Pointer[channel.Table]
+	table  atomic.Pointer[table] // nil unless Run is running
+	dirty  chan struct{}         // requests an update; capacity 1
 
 	standIns        atomic.Pointer[StandIns]
 	meshed          func(namespace string) bool
@@ -176,11 +176,8 @@ func unlessEnded(ctx context.Context, err error) error {
 
 // apply builds the routing table from the current objects. The next call picks up concurrent changes.
 func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
-	var g Guard
-	if set := r.guard.Load(); set != nil {
-		g = *set
-	}
-	routes, at, barred := all.find(r.withStandIns(all, g, hostsOf(r.steps.Load())), r.domain, g)
+	g := cmp.Or(r.guards.Load(), new(guards))
+	routes, at, barred := all.find(r.withStandIns(all, g.standIns, hostsOf(r.steps.Load())), r.domain, g.calls)
 	t, used := make(table, len(routes)), make(map[string]bool)
 	names, shown := all.podNames(), make(map[string]servers.Route)
 	for host, all := range routes {

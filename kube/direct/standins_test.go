@@ -26,6 +26,8 @@ func TestStandIns_AreUsedOnlyForTheCodeThatHasTheTraffic(t *testing.T) {
 		{good, "opt-out", "colocate is false"},
 		{good, "mesh", "mesh"},
 		{good, "guard", "authorizes"},
+		{good, "direct", "authorizes"},
+		{good, "direct, unsure", ""},
 	} {
 		all := newObjects(func() {})
 		add := func(namespace, name, annotation, value string) {
@@ -46,7 +48,13 @@ func TestStandIns_AreUsedOnlyForTheCodeThatHasTheTraffic(t *testing.T) {
 		}
 		r := New("", slog.New(slog.DiscardHandler))
 		r.TellStandIns(func(string) bool { return tt.with == "mesh" }, func(_, _ *StandIns) {})
-		hosts := r.withStandIns(all, func(string) error { return map[string]error{"guard": errAuthorizes}[tt.with] }, map[string]bool{greetHost: true})
+		g := func(string) error {
+			return map[string]error{"guard": errAuthorizes, "direct": errAuthorizes, "direct, unsure": errNoKourier}[tt.with]
+		}
+		if r.Respect(g); strings.HasPrefix(tt.with, "direct") {
+			r.RespectForStandIns(g)
+		}
+		hosts := r.withStandIns(all, r.guards.Load().standIns, map[string]bool{greetHost: true})
 		got, used := r.StandIns(), tt.want == ""
 		if (len(got.Map.Pods) > 0) != used || hosts["one.default.svc.cluster.local"] != used || !strings.Contains(fmt.Sprint(got.Unused), tt.want) ||
 			(r.scales(all)[greetHost].StandIn != "") != used || got.Map.Validate() != nil || tt.with == "stranger" && got.Steps[greetHost] != (KnativeStep{}) {

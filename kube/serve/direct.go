@@ -116,7 +116,7 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 var errGatewayWanted = errors.New("dispatch.knativeServices is gateway")
 
 // respectGuards calls run(), and meanwhile polls whether the cluster's ingress checks authorization. If so, the Router is told
-// not to bypass the ingress. The Dispatch.PastGuards setting turns this safeguard off.
+// not to bypass the ingress. The Dispatch.PastGuards setting limits this safeguard to stand-ins.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
 	bypass := func() bool { return p.resources.now().Config.Dispatch.Direct }
 	var bypassed bool
@@ -126,13 +126,13 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 			p.router.Respect(func(string) error { return errGatewayWanted })
 			return nil
 		}
+		respect := p.router.Respect
 		if p.resources.now().Config.Dispatch.PastGuards {
-			p.router.Respect(nil)
-			return nil
+			respect = p.router.RespectForStandIns
 		}
 		g, err := direct.LookForGuard(ctx, api)
 		if err == nil {
-			p.router.Respect(g.AndMesh(p.colocation.behindProxy))
+			respect(g.AndMesh(p.colocation.behindProxy))
 		}
 		return err
 	}

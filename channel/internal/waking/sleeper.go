@@ -2,6 +2,7 @@ package waking
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -165,14 +166,15 @@ func (s *sleeper) callEnded(began time.Time, took, usual time.Duration, succeede
 }
 
 // Counts returns the totals of each server that can sleep.
-func (w *Waker) Counts() (all []Counts) {
+func (w *Waker) Counts() []Counts {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	sums := map[sleeperKey]Counts{} // a host has one sleeper for each wake path
 	for _, s := range w.graph.Load().sleepers {
 		s.countUnused(time.Now())
-		s.counts.Namespace, s.counts.Host = s.namespace, s.host+s.path
-		all = append(all, s.counts)
+		k := sleeperKey{namespace: s.namespace, host: s.host}
+		a, b := sums[k], s.counts
+		sums[k] = Counts{k.namespace, k.host, a.Wakings + b.Wakings, a.Failed + b.Failed, a.Unused + b.Unused, a.ColdStarts + b.ColdStarts, a.Waited + b.Waited}
 	}
-	slices.SortFunc(all, func(a, b Counts) int { return cmp.Compare(a.Host, b.Host) })
-	return all
+	return slices.SortedFunc(maps.Values(sums), func(a, b Counts) int { return cmp.Compare(a.Host, b.Host) })
 }

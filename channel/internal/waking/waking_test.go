@@ -274,3 +274,15 @@ func TestWaker_WakesOnceCountsAndCanBeTurnedOff(t *testing.T) {
 		}
 	})
 }
+
+func TestWaker_CountsAllPathsOfAHostTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := sleepingSteps("slow lambda lambda")
+		table[2].Subscriptions[0].Subscriber.Wake = "/other"
+		s := newServing(t, table)
+		s.fromZero("c0", 1, 0)
+		if got := s.Dispatcher.Wakings(); len(got) != 2 || got[0].Host != "lambda" || got[0].Wakings < 2 {
+			t.Errorf("got %+v", got)
+		}
+	})
+}

@@ -454,3 +454,12 @@ func TestSend_SaysThatAnEventIsARepeat(t *testing.T) {
 		t.Error(notes)
 	}
 }
+
+func TestDeadListBlamesNoBranchForAJoin(t *testing.T) {
+	t.Parallel()
+	letter := adminapi.DeadLetter{Step: "price", Answered: true, Cause: "not-joined"}
+	f := &Fleet{Dispatchers: []Dispatcher{served(t, "", map[string][]any{adminapi.DeadLettersPath: {letter}})}}
+	if out, notes, _ := run(t, "kubectl-sidestep", f, "dead", "list"); !strings.Contains(out, "the join") || strings.Contains(out, "price") {
+		t.Error(out, notes)
+	}
+}

@@ -113,7 +113,7 @@ func (a *app) printLetters(f *Fleet, all []adminapi.DeadLetter, limit int) {
 	for i := range all {
 		l := &all[i]
 		s.Printf("%s\n", strings.TrimRight(fmt.Sprintf("%*s  %s  %s  %s  %s", age, terminal.Age(time.Since(l.Time)),
-			s.Pad(terminal.Text(cmp.Or(l.RunID, l.ID)), id), s.Pad(letterStep(l), step),
+			s.Pad(terminal.Text(cmp.Or(l.RunID, l.ID)), id), s.Pad(failedAt(l), step),
 			s.Pad(terminal.Text(l.Type), kind), s.Red(a.uncut(cause(l), before))), " "))
 	}
 	if limit == 0 && len(all) == adminapi.DefaultLimit {
@@ -134,6 +134,14 @@ const inJoinNote = "The join was told of the failure.\n" +
 // letterStep returns the display name of the step that a dead letter failed at.
 func letterStep(l *adminapi.DeadLetter) string {
 	return cmp.Or(terminal.Text(l.Step), timeline.Place(l.Destination))
+}
+
+// failedAt is like letterStep, but names a Parallel's join instead of the first branch, which only stores the join's dead letters.
+func failedAt(l *adminapi.DeadLetter) string {
+	if l.Answered && l.Cause == "not-joined" {
+		return "the join"
+	}
+	return letterStep(l)
 }
 
 // cause returns a readable reason for a dead letter's failure.
@@ -199,10 +207,8 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	field("type", terminal.Text(l.Type))
 	field("source", terminal.Text(l.Source))
 	field("failed", fmt.Sprintf("%s, after %s", l.Time.Local().Format("2 Jan 2006 15:04:05"), terminal.Count(l.Attempts, "attempt")))
-	what := letterStep(l)
-	if l.Answered && l.Cause == "not-joined" {
-		what = "the join"
-	} else if l.Answered {
+	what := failedAt(l)
+	if l.Answered && l.Cause != "not-joined" {
 		what += ", whose answer " + timeline.Place(l.Destination) + " did not take"
 	}
 	field("at", what)

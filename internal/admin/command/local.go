@@ -54,6 +54,23 @@ func (a *app) describeLocal(ctx context.Context, root *cobra.Command) {
 		c.Use, c.Long, flags = a.Local[i].Describe(ctx, args)
 		root.ResetFlags()
 		c.ResetFlags()
-		c.Flags().AddGoFlagSet(flags)
+		if c.Flags().AddGoFlagSet(flags); strings.HasPrefix(a.Args[0], cobra.ShellCompRequestCmd) {
+			completeShortFlags(c, flags)
+		}
+	}
+}
+
+// completeShortFlags offers a flag such as -f without the long form that cobra would invent.
+func completeShortFlags(c *cobra.Command, flags *flag.FlagSet) {
+	offers := map[string][]string{} // by the typed word
+	flags.VisitAll(func(f *flag.Flag) {
+		if len(f.Name) == 1 {
+			c.Flag(f.Name).Hidden = true
+			offer := "-" + f.Name + "\t" + f.Usage
+			offers["-"], offers["-"+f.Name] = append(offers["-"], offer), []string{offer}
+		}
+	})
+	c.ValidArgsFunction = func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return offers[typed], cobra.ShellCompDirectiveDefault
 	}
 }

@@ -22,7 +22,7 @@ export function list(letters, picked, payloads) {
         h("summary", null,
           h("b", { title: l.runId ?? l.id }, l.runId ?? l.id),
           h("span", { class: "why" }, reason(l)),
-          h("span", { class: "about" }, l.task ? `${l.step} · ${l.task}` : `${l.step || place(l.destination)} · ${l.type}`),
+          h("span", { class: "about" }, l.task ? `${l.step} · ${l.task}` : `${l.answered && l.cause === "not-joined" ? "the join" : l.step || place(l.destination)} · ${l.type}`),
           h("time", { datetime: l.time }, `${ageOf(l)} ago`)),
         details(l, payloads)))
   }))

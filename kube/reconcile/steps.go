@@ -30,6 +30,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/kube/watch"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // stepPoll is the pause before a step's object is read again after a failure.
@@ -168,7 +169,11 @@ func (r *Reconciler) referringTo(ctx context.Context, o client.Object) (requests
 	}
 	for i := range all.Items {
 		if c := &all.Items[i]; slices.ContainsFunc(c.Status.Positions, func(p v1alpha1.Position) bool {
-			return p.Step != nil && p.Step.Ref != nil && p.Step.Ref.Name == o.GetName()
+			if p.Step != nil && p.Step.Ref != nil {
+				return p.Step.Ref.Name == o.GetName()
+			}
+			namespace, name := sequence.ServiceAt(p.Subscriber.SubscriberURI.URL().Hostname())
+			return namespace == o.GetNamespace() && name == o.GetName()
 		}) {
 			requests = append(requests, ctrlreconcile.Request{NamespacedName: client.ObjectKeyFromObject(c)})
 		}

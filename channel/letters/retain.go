@@ -1,6 +1,7 @@
 package letters
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // A channel with Retain keeps its subscriptions' delivered events, to be sent again (replay.go):
@@ -33,7 +35,7 @@ import (
 const (
 	// retainParts is the number of side logs among which the retention period and the size limit are divided.
 	retainParts = 8
-	// retainWait is the timeout for retaining an event. After a failure, retention is suspended for retainPause.
+	// retainWait is the timeout for retaining an event. After a failure, retention is suspended for up to retainPause.
 	retainWait  = 5 * time.Second
 	retainPause = 10 * time.Second
 	// pruneInterval is how often this process checks retained events against the age and size limits.
@@ -74,6 +76,7 @@ type retainedLog struct {
 	making chan struct{} // non-nil while the log is being created; closed when that ends
 	size   int64         // bytes that this process has written to the log
 	shut   time.Time     // retention is suspended until this time
+	away   time.Time     // when the first event since the last success timed out, or zero
 	lost   tally
 	// records and all count the records and bytes that this process has ever stored, to estimate the average record size.
 	records, all int64
@@ -126,20 +129,21 @@ func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) 
 	if large {
 		size += delivered.Event.Payload.Size()
 	}
-	for again := false; ; again = true {
+	for remade := false; ; {
 		p, err := k.currentPart(ctx, s, large)
-		if err != nil {
-			return err
-		}
-		err = k.store.Backend.Publish(ctx, sidelog.Name(s, p.purpose()), &rec)
 		if err == nil {
+			err = k.store.Backend.Publish(ctx, sidelog.Name(s, p.purpose()), &rec)
+		}
+		switch {
+		case err == nil:
 			k.added(s, p, size)
 			return nil
-		}
-		if !errors.Is(err, backend.ErrNotFound) || again {
+		case errors.Is(err, backend.ErrNotFound) && !remade:
+			remade = true
+			k.forget(s.UID, p)
+		case !backend.Transient(err) || !sleep.For(ctx, storePause):
 			return err
 		}
-		k.forget(s.UID, p)
 	}
 }
 
@@ -192,14 +196,15 @@ func (k *retained) currentPart(ctx context.Context, s *flow.Step, large bool) (p
 
 func (k *retained) make(s *flow.Step, p part, over chan struct{}) {
 	err := backend.EnsureSideLog(k.store.Working, k.store.Backend, sidelog.Name(s, p.purpose()))
+	again := mayPass(err) && sleep.For(k.store.Working, storePause) // an event that still waits makes the next attempt
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(s.UID, p.large)
 	l.making = nil
 	close(over)
-	if err != nil {
+	if err != nil && !again {
 		l.shut = time.Now().Add(retainPause)
-	} else if l.part == p {
+	} else if err == nil && l.part == p {
 		l.exists = true
 	}
 }
@@ -217,10 +222,16 @@ func (k *retained) added(s *flow.Step, p part, size int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(s.UID, p.large)
+	l.shut, l.away = time.Time{}, time.Time{}
 	l.records, l.all = l.records+1, l.all+size
 	if l.part == p {
 		l.size += size
 	}
+}
+
+// mayPass reports whether err means that the backend is slow or away, rather than that it refuses.
+func mayPass(err error) bool {
+	return backend.Transient(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // failed counts an event that could not be retained, and periodically logs the count.
@@ -228,7 +239,10 @@ func (k *retained) failed(s *flow.Step, large bool, err error) {
 	k.store.Observer.End(&flow.End{Ending: flow.Unretained, Log: s.Channel.LogName(), UID: s.UID})
 	k.mu.Lock()
 	l := k.log(s.UID, large)
-	if !errors.Is(err, errShut) && !errors.Is(err, backend.ErrTooLarge) && !errors.Is(err, event.ErrPayloadGone) {
+	if mayPass(err) { // every event of a pause is lost for replay, so the pause grows only as the outage lasts
+		l.away = cmp.Or(l.away, time.Now())
+		l.shut = time.Now().Add(min(time.Since(l.away), retainPause))
+	} else if !errors.Is(err, errShut) && !errors.Is(err, backend.ErrTooLarge) && !errors.Is(err, event.ErrPayloadGone) {
 		l.shut = time.Now().Add(retainPause)
 	}
 	n := l.lost.add(1)

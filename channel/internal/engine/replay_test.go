@@ -246,7 +246,7 @@ func TestRetain_AFailedWriteDoesNotBlockDelivery(t *testing.T) {
 			for i := range 1000 {
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 			}
-			time.Sleep(9 * time.Second)
+			time.Sleep(11 * time.Second) // retention pauses after its second timeout
 			if n, left := len(w.Called("http://s0")), w.Lag("c0", "u0"); n != 1000 || left != 0 {
 				t.Errorf("%d events were delivered, and %d are left", n, left)
 			}
@@ -426,4 +426,25 @@ func TestReplay_AReplayAfterAnEditReachesEachBranchOnce(t *testing.T) {
 			w.WantCalls("http://reply", 2)
 		})
 	}
+}
+
+func TestRetain_ResumesRightAfterAShortOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(5500 * time.Millisecond) // too late for the first event alone
+		w := NewWorld(t, func(c *channel.Config) {
+			c.Backend = failingRetention{c.Backend.(backend.SideKeeper), func(context.Context) error {
+				return map[bool]error{true: backend.ErrUnavailable}[time.Now().Before(back)]
+			}}
+		})
+		defer w.Stop()
+		w.Step("http://s0", Accept)
+		w.Apply(retaining(1, channel.Never, time.Hour)...)
+		for i := range 10 {
+			w.Publish("c0", NewEvent(fmt.Sprint(i)))
+			time.Sleep(2 * time.Second)
+		}
+		if lost := slices.DeleteFunc(w.Endings(), func(e channel.Ending) bool { return e != channel.Unretained }); len(lost) != 1 {
+			t.Errorf("%d events are not retained, want 1", len(lost))
+		}
+	})
 }

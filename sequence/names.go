@@ -21,6 +21,12 @@ const (
 	hashedNameHead = maxNameLength - hashLength
 )
 
+// ColocateAnnotation is set to "false" on a Service whose steps must be called through the Service's address.
+const ColocateAnnotation = "sidestep.dev/colocate"
+
+// RouteLabel is set by Knative Serving on the Kubernetes Service that provides a Knative Service's address.
+const RouteLabel = "serving.knative.dev/route"
+
 // FlowName takes a channel's "namespace/name". It returns the name of the Sequence or Parallel that starts with that channel, or
 // else the channel's own name.
 func FlowName(channel string) string {

@@ -170,6 +170,9 @@ func member(b []byte, name, value string) []byte {
 	return append(append(b, name...), text...)
 }
 
+// LateSuffix ends the text of an IncompleteError for a late answer. Stored dead letters are recognized by it, so it must not change.
+const LateSuffix = " came after its join had ended"
+
 // IncompleteError explains why an incomplete join was dead-lettered.
 type IncompleteError struct {
 	Reason Reason
@@ -179,7 +182,7 @@ type IncompleteError struct {
 func (e *IncompleteError) Error() string {
 	switch e.Reason {
 	case Late:
-		return "the answer of " + strings.Join(e.Whole.Names(Arrived), ", ") + " came after its join had ended"
+		return "the answer of " + strings.Join(e.Whole.Names(Arrived), ", ") + LateSuffix
 	case Edited:
 		return "the Trigger was edited, and no longer joins " + strings.Join(e.Whole.Names(Arrived), ", ")
 	case Full:

@@ -42,7 +42,7 @@ func (l *Letter) joinKey() string {
 // add reports whether l is the answer of a late branch, and indexes it if so.
 func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
 	key := l.joinKey()
-	if key == "" || !strings.HasSuffix(l.Reason, "came after its join had ended") { // see join.IncompleteError
+	if key == "" || !strings.HasSuffix(l.Reason, join.LateSuffix) {
 		return false
 	}
 	if b.of == nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/colocate"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // These names identify the sidecar in a Pod.
@@ -23,7 +24,7 @@ const (
 // The annotations that dispatchers read.
 const (
 	// ColocateAnnotation is set to "false" on a Service whose steps must be called through the Service's address.
-	ColocateAnnotation = "sidestep.dev/colocate"
+	ColocateAnnotation = sequence.ColocateAnnotation
 	// PayloadAnnotation on a Service selects how it receives large payloads: "reference" or "value".
 	PayloadAnnotation = "sidestep.dev/payload"
 	// StepsAnnotation on a Knative Service lists its steps and their ports, such as "resize=9101,caption=9102". Serving copies
@@ -39,7 +40,7 @@ const maxWeight = 1000
 // Knative sets revisionLabel on a Knative Service's pods, and routeLabel on the Kubernetes Service that provides its address.
 const (
 	revisionLabel = "serving.knative.dev/revision"
-	routeLabel    = "serving.knative.dev/route"
+	routeLabel    = sequence.RouteLabel
 )
 
 // podKind is the targetRef.kind of an endpoint that is a pod.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 	"github.com/sidestep-dev/sidestep/kube/internal/standin"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // colocatedLabel marks the workload that "sidestep colocate" has printed. Its value is the workload's name.
@@ -102,13 +103,13 @@ func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 		return nil, err
 	}
 	read := c.readDeployment
-	if m.service.Labels[routeLabel] != "" {
+	if m.service.Labels[sequence.RouteLabel] != "" {
 		read = c.readRevision
 	}
 	switch err := read(ctx, m, u); {
 	case err != nil:
 		return nil, err
-	case cmp.Or(m.service.Annotations["sidestep.dev/colocate"], "true") != "true":
+	case cmp.Or(m.service.Annotations[sequence.ColocateAnnotation], "true") != "true":
 		return nil, unfit("it has the annotation sidestep.dev/colocate: \"false\"")
 	case m.pod.Spec.HostNetwork:
 		return nil, unfit("it is on the network of its host")

@@ -16,11 +16,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/sidestep-dev/sidestep/kube/internal/standin"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 const (
 	servingAPI  = "/apis/serving.knative.dev/v1"
-	routeLabel  = "serving.knative.dev/route"
 	autoscaling = "autoscaling.knative.dev/"
 	// claimsSize is the size of the pod's in-memory volume for large payloads. It equals the default of the sidecar's --claim-bytes.
 	claimsSize = "1Gi"
@@ -71,7 +71,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 			}
 		}
 	}
-	if u.Scheme != "http" || m.service.Labels[routeLabel] != m.service.Name {
+	if u.Scheme != "http" || m.service.Labels[sequence.RouteLabel] != m.service.Name {
 		return unfit("it is a Knative Service that is called with https, or by a tag")
 	}
 	if err := c.get(ctx, servingAPI, "routes", m.service.Name, &route); err != nil {

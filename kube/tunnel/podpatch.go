@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // injectLabel requests a sidecar for a pod. portsAnnotation lists the step ports that the sidecar may call.
@@ -50,7 +51,7 @@ func (c *cluster) together(ctx context.Context, services []string) (string, erro
 		if err := c.call(ctx, http.MethodGet, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/services/"+url.PathEscape(name), nil, &h.service); err != nil {
 			return "", fmt.Errorf("get Service %s: %w", name, err)
 		}
-		if h.service.Labels[routeLabel] != "" {
+		if h.service.Labels[sequence.RouteLabel] != "" {
 			return "", command.ErrKnative
 		}
 		if err := h.find(all.Items); err != nil {

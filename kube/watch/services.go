@@ -83,7 +83,7 @@ func (w *Watcher) setService(key string, object any) (news bool) {
 		if now, err = readAnnotations(s.Annotations); err != nil {
 			w.Logger.Warn("an annotation cannot be used", "service", key, "error", err)
 		}
-		if s.Labels["serving.knative.dev/route"] != "" {
+		if s.Labels[sequence.RouteLabel] != "" {
 			now.OfKnativeService()
 		}
 	}

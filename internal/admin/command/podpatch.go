@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // patch returns the change that puts the advised steps into one pod.
@@ -75,7 +76,7 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 		first, _, several := strings.Cut(fmt.Sprint(said["sidestep.dev/address"]), ",")
 		if u, err := url.Parse(strings.TrimSpace(first)); err == nil && cmp.Or[any](meta["namespace"], "default") == c.Namespace {
 			names[u.Host] = meta["name"]
-			if said["sidestep.dev/colocate"] == "false" {
+			if said[sequence.ColocateAnnotation] == "false" {
 				apart[u.Host] = `it has the annotation sidestep.dev/colocate: "false"`
 			} else if several {
 				apart[u.Host] = "it has several addresses, and each needs a LocalPod of its own"

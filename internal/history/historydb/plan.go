@@ -42,7 +42,7 @@ func oneOf[T ~string](s *selection, column string, values ...T) {
 	if len(values) > 0 {
 		s.and(column + " IN " + placeholders(len(values)))
 		for _, v := range values {
-			s.args = append(s.args, fit(string(v)))
+			s.args = append(s.args, history.Fit(string(v)))
 		}
 	}
 }
@@ -50,7 +50,7 @@ func oneOf[T ~string](s *selection, column string, values ...T) {
 // equal adds the condition "column = value", unless value is "".
 func (s *selection) equal(column, value string) {
 	if value != "" {
-		s.and(column+" = ?", fit(value))
+		s.and(column+" = ?", history.Fit(value))
 	}
 }
 
@@ -146,9 +146,9 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 // withLabels adds q's label filters, except the filter that the span already covers.
 func (s *selection) withLabels(p span, q *history.Query) *selection {
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
-		if p.index != byLabel || p.args[0] != fit(name) {
+		if p.index != byLabel || p.args[0] != history.Fit(name) {
 			s.and("EXISTS (SELECT 1 FROM sidestep_labels o WHERE o.name = ? AND o.value = ? AND o.started = "+s.order+".started AND o.n = "+s.order+".n)",
-				fit(name), fit(q.Labels[name]))
+				history.Fit(name), history.Fit(q.Labels[name]))
 		}
 	}
 	return s
@@ -195,7 +195,7 @@ func (r *reader) resolveNumbers(q *history.Query) error {
 			continue
 		}
 		s, isText := ofFlows("sidestep_labels r", q), false
-		s.and("r.name = ? AND r.value = ?", fit(name), fit(value))
+		s.and("r.name = ? AND r.value = ?", history.Fit(name), history.Fit(value))
 		if err := r.one("SELECT 1 FROM "+s.String()+" LIMIT 1", s.args, &isText); err != nil {
 			return err
 		}
@@ -239,7 +239,7 @@ func plansOf(q *history.Query) (plans [][]span) {
 		plans = append(plans, spansEndedSince(q.EndedSince))
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
-		plans = append(plans, []span{{byLabel, "l.name = ? AND l.value = ?", []any{fit(name), fit(q.Labels[name])}}})
+		plans = append(plans, []span{{byLabel, "l.name = ? AND l.value = ?", []any{history.Fit(name), history.Fit(q.Labels[name])}}})
 	}
 	return plans
 }
@@ -290,7 +290,7 @@ func (r *reader) spansOfID(id string) (spans []span, err error) {
 		err = r.one("SELECT 1 FROM "+r.runsBy("id")+" WHERE id = ? ORDER BY id, started LIMIT 1", []any{id}, &sent)
 	}
 	if sent || err != nil {
-		return []span{{"id", "r.id = ?", []any{fit(id)}}}, err
+		return []span{{"id", "r.id = ?", []any{history.Fit(id)}}}, err
 	}
 	err = r.each(`WITH RECURSIVE blocks (b) AS (
 			SELECT min(n) / 12000 FROM sidestep_runs

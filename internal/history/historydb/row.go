@@ -170,22 +170,20 @@ func fromJSON(text []byte, v any) error {
 	return json.Unmarshal(text, v)
 }
 
-func fit(s string) string { return history.Fit(s) }
-
 func fitKey(k history.Key) history.Key {
-	return history.Key{Namespace: fit(k.Namespace), Flow: fit(k.Flow), Run: fit(k.Run)}
+	return history.Key{Namespace: history.Fit(k.Namespace), Flow: history.Fit(k.Flow), Run: history.Fit(k.Run)}
 }
 
 // fitEntry applies fit to every string of e that is stored in a column.
 func fitEntry(e history.Entry) history.Entry {
 	e.Key = fitKey(e.Key)
 	for _, s := range [...]*string{&e.Activation, &e.ID, &e.WorkflowID, &e.Source, &e.Type, &e.Kind, &e.Definition, &e.Version, (*string)(&e.Status)} {
-		*s = fit(*s)
+		*s = history.Fit(*s)
 	}
 	if labels := e.Labels; len(labels) > 0 {
 		e.Labels = make(map[string]string, len(labels))
 		for name, value := range labels {
-			e.Labels[fit(name)] = fit(value)
+			e.Labels[history.Fit(name)] = history.Fit(value)
 		}
 	}
 	return e

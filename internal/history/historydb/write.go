@@ -291,12 +291,12 @@ func (t *tx) writeTotals() error {
 func (t *tx) addDefinition(d *history.Definition, now time.Time) error {
 	return t.exec(`INSERT INTO sidestep_definitions (namespace, flow, definition, written, text) VALUES (?, ?, ?, ?, ?)
 		ON CONFLICT (namespace, flow, definition) DO UPDATE SET written = excluded.written`,
-		fit(d.Namespace), fit(d.Flow), fit(d.Digest), now.UnixMicro(), history.Storable(d.Text))
+		history.Fit(d.Namespace), history.Fit(d.Flow), history.Fit(d.Digest), now.UnixMicro(), history.Storable(d.Text))
 }
 
 func (t *tx) addGap(g *history.Gap) error {
 	return t.exec(`INSERT INTO sidestep_gaps AS g (began, namespace, flow, ended, entries, reason) VALUES (?, ?, ?, ?, ?, ?)
 		ON CONFLICT (began, namespace, flow) DO UPDATE SET ended = excluded.ended, entries = excluded.entries
 		WHERE excluded.ended >= g.ended AND excluded.entries >= g.entries`,
-		g.From.UnixMicro(), fit(g.Namespace), fit(g.Flow), g.Until.UnixMicro(), g.Entries, fit(g.Reason))
+		g.From.UnixMicro(), history.Fit(g.Namespace), history.Fit(g.Flow), g.Until.UnixMicro(), g.Entries, history.Fit(g.Reason))
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/history/historydb"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
@@ -39,7 +40,7 @@ func (k *Keeper) login(settings manifest.Postgres) func(context.Context) (url, p
 		if err != nil {
 			return "", "", fmt.Errorf("run-history.postgres: %w", err)
 		}
-		return p.URL, strings.TrimRight(strings.TrimPrefix(string(password), "\ufeff"), "\r\n"), nil
+		return p.URL, notation.Secret(string(password)), nil
 	}
 }
 

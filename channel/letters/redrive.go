@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -28,6 +29,23 @@ import (
 // lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
 
+// RedriveNotice is how long the leader of an ordered channel may overlook a redriven event. Redrive waits that long before it
+// returns, so that no event that is accepted afterwards overtakes the redriven events of its key.
+const RedriveNotice = time.Second
+
+// redriveNumbers gives redriven events their places in key queues. The numbers are odd, because a leader's numbers are even.
+type redriveNumbers struct {
+	mu   sync.Mutex
+	last uint64
+}
+
+func (n *redriveNumbers) next() uint64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.last = max(n.last+1, uint64(time.Now().UnixNano())) | 1
+	return n.last
+}
+
 // Redrive delivers stored dead letters again, at up to rate per second (0 means no limit). Each event returns to the step at
 // which it failed, with a fresh set of retries. If only the delivery of the step's answer failed, just that is repeated. Events
 // that fail again become new dead letters, which this call does not revisit.
@@ -39,7 +57,11 @@ func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, repo
 	all.act = func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
 		return st.sendAgain(l, rec, *letter, &c, &all.late)
 	}
-	return st.clear(ctx, all)
+	err := st.clear(ctx, all)
+	if all.progress.at.OrderLost {
+		sleep.For(ctx, RedriveNotice)
+	}
+	return err
 }
 
 // DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
@@ -184,7 +206,7 @@ type dropper interface {
 
 // queuer is an optional Engine extension that chooses the side log for a redriven record, and prepares the record for it.
 type queuer interface {
-	QueueRedriven(s *flow.Step, r *backend.Record) (purpose string)
+	QueueRedriven(s *flow.Step, r *backend.Record, number uint64) (purpose string)
 }
 
 // renewer is an optional Engine extension that switches a run to its workflow's newest definition.
@@ -263,7 +285,7 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	}
 	purpose := sidelog.Redriven
 	if engine, ok := st.Engine.(queuer); ok {
-		purpose = engine.QueueRedriven(l.step, &r)
+		purpose = engine.QueueRedriven(l.step, &r, st.redriven.next())
 	}
 	if err = st.publish(l.step, purpose, &r); err != nil {
 		undo()

@@ -61,6 +61,7 @@ type Store struct {
 	Config
 	kept     kept
 	retained retained
+	redriven redriveNumbers
 }
 
 // New returns a Store with the default limits.

@@ -18,13 +18,13 @@ import (
 
 // keyQueues holds, for each key of an ordered subscription, the sequence numbers of its waiting events. The lowest number goes first.
 type keyQueues struct {
-	term    uint64        // the leadership term in which the queues are valid
-	since   time.Time     // when the queues were created
-	known   atomic.Bool   // true once every event in the side log is in a queue
-	sooner  chan struct{} // signals that earliest has decreased; capacity 1
-	moved   atomic.Int64  // records appended to the side log during the current scan
-	done    atomic.Int64  // events that left their queues during the current scan
-	surplus atomic.Int64  // records in the side log beyond the queued events: see findRedriven
+	term   uint64        // the leadership term in which the queues are valid
+	since  time.Time     // when the queues were created
+	known  atomic.Bool   // true once every event in the side log is in a queue
+	sooner chan struct{} // signals that earliest has decreased; capacity 1
+	moved  atomic.Int64  // records appended to the side log during the current scan
+	done   atomic.Int64  // events that left their queues during the current scan
+	side   sideState
 
 	mu        sync.Mutex
 	label     string // marks the records that this process has stored
@@ -56,6 +56,7 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
 		seed: maphash.MakeSeed(), keys: make(map[uint64]keyQueue), earliest: neverDue,
+		side: sideState{turn: make(chan struct{}, 1), unread: map[backend.Incarnation]uint64{}, acks: map[string]sentAck{}},
 	}
 	l.known.Store(known)
 	return l
@@ -64,8 +65,8 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 // numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// redrivenHeader marks a redriven event in a key queue. The event has no sequence number until the leader reads it.
-const redrivenHeader = "sidestep-redriven"
+// redrivenHeader marks a redriven event in a key queue. redrivenLabel ends its numberHeader until the leader stores it again.
+const redrivenHeader, redrivenLabel = "sidestep-redriven", ";redriven"
 
 func (l *keyQueues) header(number uint64) backend.Header {
 	l.mu.Lock()
@@ -83,9 +84,6 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	l.mu.Unlock()
 	if own {
 		return number, true
-	}
-	if number == 0 {
-		l.surplus.Store(0)
 	}
 	return l.put(r.Key, number, flow.Due(r)), false
 }
@@ -126,7 +124,8 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 }
 
 // next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
-func (l *keyQueues) next() uint64 { return max(l.last+1, uint64(time.Now().UnixNano())) }
+// It is even, because a redrive picks odd numbers at the same time.
+func (l *keyQueues) next() uint64 { return max(l.last+2, uint64(time.Now().UnixNano())) &^ 1 }
 
 // aheadBelow separates the sequence numbers of events that jump the queue from all others. The first kind are Unix microseconds (see
 // nextAhead), which are below it. Ordinary numbers are Unix nanoseconds, which are above it.
@@ -137,6 +136,13 @@ func (l *keyQueues) nextAhead() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(l.lastAhead+1, uint64(time.Now().UnixMicro()))
+}
+
+// has reports whether a key has a queue.
+func (l *keyQueues) has(key string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.keys[maphash.String(l.seed, key)].numbers) > 0
 }
 
 // isDraining reports whether a key has a queue whose first event is due or in flight.

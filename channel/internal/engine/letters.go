@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strconv"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/callers"
@@ -166,11 +167,12 @@ func (e lettersEngine) Dropped(s *flow.Step, of *event.Event) {
 	}
 }
 
-func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record) (purpose string) {
+func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record, number uint64) (purpose string) {
 	if !s.Channel.Ordered || s.Channel.Broker || r.Key == "" || e.eng.leaderless.Load() {
 		return sidelog.Redriven
 	}
-	r.Header = append(r.Header, backend.Header{Name: redrivenHeader, Value: "1"})
+	r.Header = append(r.Header, backend.Header{Name: redrivenHeader, Value: "1"},
+		backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + redrivenLabel})
 	return sidelog.Queues(backend.PartitionOf(r, true, max(s.Channel.Partitions, 1)))
 }
 

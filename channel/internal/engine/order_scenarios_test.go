@@ -12,6 +12,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -504,7 +505,7 @@ func TestOrder_SurvivesARedriveByAnotherProcess(t *testing.T) {
 		o.Start(func(c *channel.Config) { c.Backend = o.Store.Connect() })
 		defer o.Stop()
 		o.Apply(o.table...)
-		for range 2 { // the second time, the leader has seen its side log empty
+		for round := range 3 { // the second time, the leader has seen its side log empty; the third time, it dies
 			o.Step("http://s0", Status(400, ""))
 			for i := range 20 {
 				o.Publish("c0", Keyed(fmt.Sprintf("%02d", i), "k"))
@@ -512,13 +513,48 @@ func TestOrder_SurvivesARedriveByAnotherProcess(t *testing.T) {
 			time.Sleep(time.Second)
 			before := len(o.Called("http://s0"))
 			o.Step("http://s0", Status(503, ""))
+			o.Publish("c0", Keyed("00", fmt.Sprint("other", round))) // makes the leader look just before the redrive
+			synctest.Wait()
 			o.RedriveAll()
+			o.Publish("c0", Keyed("20", "k"))
+			if synctest.Wait(); round == 2 {
+				o.Backend.(*membackend.Backend).Kill()
+			}
 			time.Sleep(30 * time.Second)
 			o.Step("http://s0", Accept)
 			time.Sleep(100 * time.Second)
-			if n := wantInOrder(o.World, "s0", before); n != 20 {
-				t.Errorf("%d events came in order, want 20", n)
+			if n := wantInOrder(o.World, "s0", before); n != 22 {
+				t.Errorf("%d events came in order, want 22", n)
 			}
+		}
+	})
+}
+
+func TestOrder_NoRepeatFollowsANewerEventIfTheSideLogLosesAcks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOrdered(t, func(c *channel.Config) {
+			c.Backend = faultbackend.New(c.Backend, func(c faultbackend.Call) (f faultbackend.Fault) {
+				if c.Op == faultbackend.Ack && strings.HasSuffix(c.Log, backend.OrderedSuffix) {
+					f.Do = faultbackend.Drop
+				}
+				return f
+			})
+		})
+		o.Publish("c0", Keyed("1", "bad"))
+		time.Sleep(time.Second)
+		o.Step("http://s0", Accept)
+		for before := len(o.Called("http://s0")); len(o.Called("http://s0")) == before; {
+			time.Sleep(time.Second)
+		}
+		o.Publish("c0", Keyed("2", "bad"))
+		time.Sleep(time.Second)
+		o.Stop()
+		o.Start()
+		defer o.Stop()
+		o.Apply(o.table...)
+		time.Sleep(time.Minute)
+		if n := wantInOrder(o.World, "s0", 1); n != 2 {
+			t.Errorf("%d events came in order, want 2", n)
 		}
 	})
 }

@@ -22,7 +22,8 @@ func (o *order) prepare(side *runner) error {
 	if err != nil {
 		return errNotDue
 	}
-	if l.known.Load() && o.findRedriven(side.fetch, l) == 0 {
+	if l.known.Load() {
+		o.findRedriven(side.fetch, l, time.Now())
 		_, due := l.left()
 		if due := time.Unix(0, due); due.After(side.due) {
 			return errNotDue
@@ -30,20 +31,6 @@ func (o *order) prepare(side *runner) error {
 	}
 	side.keyQueues = l
 	return nil
-}
-
-// findRedriven estimates how many events were redriven into the side log, by counting the records that the in-memory queues do not account
-// for. It returns 0 if a scan has already checked that same number of extra records, as they are then duplicates.
-func (o *order) findRedriven(ctx context.Context, l *keyQueues) int {
-	before, _ := l.left()
-	lag, err := o.main.eng.Backend.Lag(ctx, o.log(), o.main.uid)
-	events, _ := l.left()
-	surplus := max(0, lag.Records-int64(max(before, events)))
-	if err != nil || surplus == l.surplus.Load() {
-		return 0
-	}
-	l.surplus.Store(0)
-	return int(surplus)
 }
 
 // scan is the progress of one pass through the side log.
@@ -60,6 +47,7 @@ type scan struct {
 func (o *order) read(side *runner) error {
 	l := side.keyQueues
 	var at scan
+	var looked time.Time
 	// Keep checking the leadership while the window is full, which can last long. A new leader cannot start until we unsubscribe.
 	checkTerm := time.NewTicker(readPause)
 	defer checkTerm.Stop()
@@ -71,6 +59,10 @@ func (o *order) read(side *runner) error {
 		}
 		if !o.holds(l) {
 			return ErrNotOurs
+		}
+		if l.known.Load() && time.Since(looked) >= readPause {
+			o.findRedriven(side.session, l, time.Now()) // keep up with the scan, so that a new event has few records to browse
+			looked = time.Now()
 		}
 		switch err := side.admitBefore(checkTerm.C); {
 		case errors.Is(err, errWindowFull):
@@ -92,7 +84,7 @@ func (o *order) read(side *runner) error {
 			continue
 		}
 		at.left, at.empty = at.left-1, false
-		number, own := l.enter(&rec.Record)
+		number, own := l.receive(rec)
 		if !l.known.Load() {
 			o.trackLoading(side, &at, own)
 		}
@@ -182,15 +174,7 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 		select {
 		case <-l.sooner:
 		case <-wait.C:
-			if pause <= readPause || time.Now().Before(next) {
-				break
-			}
-			if n := o.findRedriven(side.session, l); n > 0 {
-				*last = scan{began: time.Now(), total: events + n, left: events + n}
-				l.surplus.Store(int64(n))
-				l.beginScan()
-				return nil
-			}
+			o.findRedriven(side.session, l, time.Now())
 		case <-side.session.Done():
 		}
 		wait.Stop()

@@ -29,9 +29,14 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		if l == nil {
 			return flow.GivenBack, true
 		}
+		if !r.sideLog && !r.order.findRedriven(r.session, l, t.in.received) {
+			r.order.end()
+			sleep.For(r.session, readPause)
+			continue
+		}
 		// If the key's queued events are being delivered right now, wait in memory for them, as long as the window has room. If every new
 		// event joined the queue, it would never empty.
-		if !r.sideLog && l.isDraining(t.in.rec.Key) && !t.in.holdsUp() {
+		if !r.sideLog && (l.isDraining(t.in.rec.Key) && !t.in.holdsUp() || !r.order.isSettled(r.session, l, t.in.rec.Key)) {
 			r.order.end()
 			sleep.For(r.session, keyPoll)
 			pauses--
@@ -181,6 +186,7 @@ func (q *queueEntry) leaveQueue(e flow.Ending) {
 		r.reopen()
 	case r.sideLog && !q.queued:
 		r.keyQueues.done.Add(1)
+		r.keyQueues.side.acked(q.in.rec)
 		r.keyQueues.remove(key, q.number)
 	}
 }

@@ -1,0 +1,133 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/letters"
+)
+
+// The side log can hold older events of a key that the leader's queues lack. A new event must not overtake them:
+//
+//   - Any process may redrive events into the side log. So the leader browses the log's new records before it ranks an event,
+//     unless it did so within letters.RedriveNotice before the event arrived. A redrive waits that long before it returns.
+//   - The ack of a queue's last event may be lost while acks in the channel's log survive. That event would be repeated after
+//     newer events. So the key's next event waits until the broker has processed the ack.
+
+// maxAckWait limits the wait for an ack while the broker answers, so that a record which it fails to remove cannot block a key.
+const maxAckWait = 30 * time.Second
+
+// sideState is what the leader knows about the side log's records.
+type sideState struct {
+	turn  chan struct{}    // a lock for browsing, which guards after
+	after backend.Position // the last record browsed
+
+	mu     sync.Mutex
+	looked time.Time                      // when the last complete browse began
+	unread map[backend.Incarnation]uint64 // the offset after the last record received
+	acks   map[string]sentAck             // each key's latest ack, until the broker is known to have it
+}
+
+type sentAck struct {
+	record backend.Position
+	at     time.Time
+}
+
+// receive is like enter, and keeps findRedriven from queueing the record again after its event is done.
+func (l *keyQueues) receive(rec *backend.Delivery) (number uint64, own bool) {
+	l.side.mu.Lock()
+	defer l.side.mu.Unlock()
+	l.side.unread[rec.Incarnation] = max(l.side.unread[rec.Incarnation], rec.Offset+1)
+	return l.enter(&rec.Record)
+}
+
+func (s *sideState) acked(rec *backend.Delivery) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.acks[strings.Clone(rec.Key)] = sentAck{rec.Position(), time.Now()}
+}
+
+func (s *sideState) hasLookedSince(t time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.looked.After(t)
+}
+
+func (o *order) browse(ctx context.Context, after backend.Position, show func(*backend.Delivery) bool) error {
+	if b, ok := o.main.eng.Backend.(backend.Browser); ok {
+		if err := b.Browse(ctx, o.log(), after, show); !errors.Is(err, errors.ErrUnsupported) {
+			return backend.IgnoreNotFound(err)
+		}
+	}
+	o.main.eng.leaderless.Store(true) // redrives must avoid this side log, because the leader would not find their events
+	return nil
+}
+
+// findRedriven queues the events of all redrives that had returned by the given time. It returns false if it cannot read the log.
+func (o *order) findRedriven(ctx context.Context, l *keyQueues, by time.Time) bool {
+	s, since := &l.side, by.Add(-letters.RedriveNotice)
+	if s.hasLookedSince(since) {
+		return true
+	}
+	s.turn <- struct{}{}
+	defer func() { <-s.turn }()
+	if done := s.hasLookedSince(since); done || !o.holds(l) {
+		return done
+	}
+	began, found := time.Now(), false
+	err := o.browse(ctx, s.after, func(rec *backend.Delivery) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if rec.Offset >= s.unread[rec.Incarnation] && strings.HasSuffix(flow.HeaderValue(&rec.Record, numberHeader), redrivenLabel) {
+			l.enter(&rec.Record)
+			found = true
+		}
+		s.after = rec.Position()
+		return true
+	})
+	if found {
+		o.main.eng.ReadSides(o.log())
+		o.wake()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		s.looked = began
+		maps.DeleteFunc(s.acks, func(_ string, a sentAck) bool { return began.Sub(a.at) > maxAckWait })
+	}
+	return err == nil
+}
+
+// isSettled reports whether the broker has processed the acks of a key's events in the side log.
+func (o *order) isSettled(ctx context.Context, l *keyQueues, key string) bool {
+	s := &l.side
+	s.mu.Lock()
+	ack, sent := s.acks[key]
+	s.mu.Unlock()
+	if !sent || l.has(key) { // an event that joins a queue is acked in the side log too
+		return true
+	}
+	before, left := ack.record, false
+	if before.Offset--; ack.record.Offset == 0 {
+		before = backend.Position{}
+	}
+	err := o.browse(ctx, before, func(rec *backend.Delivery) bool {
+		left = rec.Position() == ack.record
+		return false
+	})
+	if err != nil || left && time.Since(ack.at) < maxAckWait {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.acks[key] == ack {
+		delete(s.acks, key)
+	}
+	return true
+}

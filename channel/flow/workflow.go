@@ -27,6 +27,8 @@ type Workflow struct {
 	Refusals map[string]string `json:",omitempty"`
 	// Hosts lists the hosts that the workflow may call, as names or *.domain. An entry without a port allows ports 80 and 443.
 	Hosts []string `json:",omitempty"`
+	// Wakes holds the egress.Target.Wake of the Services that "call: http" reaches, keyed by their "host:port" in Hosts.
+	Wakes map[string]string `json:",omitempty"`
 }
 
 // Webhook specifies the signature scheme of incoming requests and the name of the Secret that verifies them.

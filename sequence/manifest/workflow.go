@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -288,12 +289,29 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 	d.load.declared[key], d.load.set.triggers = on, append(d.load.set.triggers, t)
 }
 
+// wakesOf returns the wake annotations of the Services in w's namespace whose addresses w writes out.
+func (b *tableBuilder) wakesOf(w *workflowFile) (wakes map[string]string) {
+	for key, to := range b.index.referents {
+		if to.annotations.Wake == "" || key.namespace != w.Namespace {
+			continue
+		}
+		o := originOf(to.address)
+		if host := net.JoinHostPort(o.Host, o.Port); slices.Contains(w.Hosts, host) {
+			if wakes == nil {
+				wakes = map[string]string{}
+			}
+			wakes[host] = max(wakes[host], to.annotations.Wake) // if Services share an address, "false" wins over a path
+		}
+	}
+	return wakes
+}
+
 // addWorkflows attaches each workflow to its Subscription, as the step to run.
 func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error {
 	for _, w := range b.set.workflows {
 		c := channels[w.Namespace+"/"+w.Name]
 		step := &flow.Workflow{Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Targets: map[string]flow.Destination{}}
-		step.Listens = w.listens()
+		step.Listens, step.Wakes = w.listens(), b.wakesOf(w)
 		for _, inner := range w.Flows {
 			step.Targets[inner.Name] = flow.Destination{Channel: w.Namespace + "/" + inner.Name}
 		}

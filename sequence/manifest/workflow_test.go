@@ -107,3 +107,19 @@ do: [a: {wait: PT1S}]`))
 		t.Errorf("the notices are %s", got)
 	}
 }
+
+func TestAnHTTPCallGetsTheWakePathOfItsService(t *testing.T) {
+	t.Parallel()
+	set, err := Parse("f", []byte(workflowHeader+`do: [a: {call: http, with: {method: get, endpoint: "https://a.test/b"}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: a, namespace: shop, annotations: {sidestep.dev/address: "https://a.test", sidestep.dev/wake: /healthz}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := tableBuilder{index: set.index(TableOptions{})}
+	if got := b.wakesOf(set.workflows[0]); got["a.test:443"] != "/healthz" {
+		t.Errorf("got %v", got)
+	}
+}

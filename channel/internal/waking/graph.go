@@ -2,6 +2,7 @@ package waking
 
 import (
 	"cmp"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -89,11 +90,19 @@ func (b *builder) callsSleeper(s *flow.Step) bool {
 				return true
 			}
 		}
-		if slices.ContainsFunc(w.Hosts, func(host string) bool { return b.sleeperAt(s, &egress.Target{URL: "http://" + host}) != nil }) {
+		if slices.ContainsFunc(w.Hosts, func(host string) bool { return b.sleeperAt(s, endpointOf(w, "http://"+host)) != nil }) {
 			return true
 		}
 	}
 	return b.sleeperAt(s, s.Subscriber) != nil || s.Reply != nil && b.sleeperAt(s, &s.Reply.Target) != nil
+}
+
+// endpointOf returns the target of a workflow's "call: http".
+func endpointOf(w *flow.Workflow, origin string) *egress.Target {
+	t := &egress.Target{URL: origin}
+	o := t.Origin()
+	t.Wake = w.Wakes[net.JoinHostPort(o.Host, o.Port)]
+	return t
 }
 
 // sleeperAt returns the server behind a target of s, or nil if the target never scales to zero or is in another namespace.
@@ -235,7 +244,9 @@ func (b *builder) addWorkflow(whole *node) {
 	nodes := make(map[*workflow.Stage]*node, len(stages))
 	for _, stage := range stages {
 		to := w.Targets[stage.Target]
-		to.Target.URL = cmp.Or(to.Target.URL, stage.Origin)
+		if stage.Origin != "" {
+			to.Target = *endpointOf(w, stage.Origin)
+		}
 		// Put inWorkflow into the key. The root stage has a zero StageID, so its key would otherwise equal the step's key.
 		n := b.add(s, key{s.UID, inWorkflow, stage.StageID}, &to.Target)
 		n.byURL, n.queued = stage.Origin != "" || slices.Contains(w.Unrepeatable, stage.Target), n.queued || stage.Limited

@@ -185,6 +185,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 	tasks := func(text string) []*channel.Channel {
 		c := ct.WorkflowChannel(t, "ns", "w", calls.Replace(text), "a", "b", "c", "slow")
 		c.Subscriptions[0].Workflow.Targets["inner"] = flow.Destination{Channel: "ns/c0"}
+		c.Subscriptions[0].Workflow.Wakes = map[string]string{"lambda:80": "/healthz"}
 		return []*channel.Channel{c}
 	}
 	parallel := func(filter, branch string) []*channel.Channel {
@@ -217,6 +218,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 		"a rare branch":     {parallel("drop", "b1"), 20, 0, "reply@0s b0=4s drop=4s"},
 		"a nested workflow": {append(sleepingSteps("w c"), tasks("A, B")...), 0, 0, "b@0s c@0s a=4s"},
 		"an inner flow":     {append(tasks("A, "+ct.CallsInner+", B"), sleepingSteps("c")...), 0, 0, "b@0s c@0s a=4s"},
+		"call: http":        {tasks("A, h: {if: .rare, call: http, with: {method: get, endpoint: 'http://lambda/x'}}"), 0, 0, "lambda@0s a=4s"},
 		"a wait":            {tasks("A, w: {wait: PT10M}, B, C"), 1, 0, "b@9m58s c@9m58s a=4s"},
 		"listen":            {tasks("A, f: {fork: {branches: [B, " + ct.ListensVain + "]}}, C"), 0, 0, "b@0s a=4s"},
 		"a fork":            {tasks("f: {fork: {branches: [A, SLOW]}}, C"), 1, 0, "c@9m54s a=4s slow=4s"},

@@ -168,6 +168,11 @@ type Step struct {
 	Error   *Error `json:"error,omitempty"`
 	// Pod is the pod that got the call, if Sidestep chose it.
 	Pod string `json:"pod,omitempty"`
+	// Travel is how the event came to a step, as in flow.Travel; "" in a workflow. Reference is set if the step got a link to the
+	// event's data, and Bytes is then the data's size.
+	Travel    string `json:"travel,omitempty"`
+	Reference bool   `json:"reference,omitempty"`
+	Bytes     int64  `json:"bytes,omitempty"`
 	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Queued is the part of Took spent waiting for a slot, before the call was sent.

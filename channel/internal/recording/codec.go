@@ -112,6 +112,15 @@ func (c *coder) entry(e *history.Entry) {
 	for i := 0; i < len(e.Steps) && !c.atEnd(); i++ {
 		number(c, &e.Steps[i].Queued)
 	}
+	for i := 0; i < len(e.Steps) && !c.atEnd(); i++ {
+		c.travel(&e.Steps[i])
+	}
+}
+
+func (c *coder) travel(s *history.Step) {
+	c.texts(&s.Travel)
+	c.flag(&s.Reference)
+	number(c, &s.Bytes)
 }
 
 // atEnd reports whether the item being decoded has no more fields. Items in stored format 5 end early: they lack the newer fields.
@@ -128,6 +137,9 @@ func (c *coder) tapedStep(s *history.Step) {
 	}
 	if !c.atEnd() {
 		number(c, &s.Queued)
+	}
+	if !c.atEnd() {
+		c.travel(s)
 	}
 }
 

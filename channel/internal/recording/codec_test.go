@@ -78,8 +78,9 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 
 func TestDecode_ReadsTheEntriesOfOlderReleases(t *testing.T) {
 	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
-	// The last 4 bytes encode Step.ColdStart, Step.Pod, Entry.Labelled and Step.Queued. The 2 before them encode Step.Caller and Entry.Files.
-	for _, newer := range []int{1, 4, 6} {
+	// The last 7 bytes encode Step.ColdStart, Step.Pod, Entry.Labelled, Step.Queued and how the event came.
+	// The 2 before them encode Step.Caller and Entry.Files.
+	for _, newer := range []int{3, 4, 7, 9} {
 		var c coder
 		c.put(entryTag, func() {
 			c.entry(&want[0])

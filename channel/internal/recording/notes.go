@@ -108,7 +108,10 @@ func (n *notes) Sent(h *flow.Hop) {
 		step.Output = p.Data("", h.Result.Body, nil)
 	}
 	if h.Leg == flow.ToStep {
-		p.answer = h.Result.Reply
+		p.answer, step.Travel = h.Result.Reply, h.Travel.String()
+		if h.Reference {
+			step.Reference, step.Bytes = true, h.Event.Size()
+		}
 	}
 	p.Add("", step)
 }

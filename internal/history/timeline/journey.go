@@ -19,13 +19,13 @@ type Journey struct {
 	Accepted time.Duration
 	// Hops in the order in which they began.
 	Hops []adminapi.Hop
-	// Recorded is set if the hops come from history, which does not record Hop.Travel.
+	// Recorded is set if the hops come from history, which does not record writes to logs.
 	Recorded bool
 }
 
 func (j *Journey) begin() time.Time {
 	if j.Channel == "" && len(j.Hops) > 0 {
-		return j.Hops[0].Start
+		return slices.MinFunc(j.Hops, func(a, b adminapi.Hop) int { return a.Start.Compare(b.Start) }).Start
 	}
 	return j.Posted
 }

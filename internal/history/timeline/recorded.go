@@ -122,6 +122,7 @@ func (t *hopBuilder) step(s *history.Step) {
 	h := t.marker("", s.Task, s.At)
 	h.Took, h.Dest, h.Input, h.Output = s.Took, s.Target, s.Input, s.Output
 	h.Pause, h.Abandoned, h.ColdStart, h.Queued, h.Pod = s.Pause, s.Abandoned, s.ColdStart, s.Queued, s.Pod
+	h.Travel, h.Reference, h.Bytes = s.Travel, s.Reference, s.Bytes
 	switch s.Kind {
 	case history.Task:
 		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})

@@ -90,6 +90,7 @@ type row struct {
 // rowOf builds the timeline row for h. The given later hops are used only to name h's destination, and may be nil.
 func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	r := row{took: h.Took, to: d.target(h, later), status: fmt.Sprint(h.Status), how: terminal.Text(h.Travel), paint: d.Green}
+	recorded := h.Task != "" && h.Subscription == "" // history names a step in Task, as if it were a workflow's task
 	switch {
 	case h.Late && strings.HasSuffix(h.Dest, fromJoin):
 		r.how, r.paint = "wait is over", d.Blue
@@ -102,7 +103,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		if h.Leg == adminapi.ToSpill {
 			r.remark, r.short = "stored, and goes on from here", "stored, goes on"
 		}
-	case isTaskCall(h), h.Travel == "" && h.Leg == adminapi.ToStep:
+	case isTaskCall(h) && !recorded, h.Travel == "" && h.Leg == adminapi.ToStep:
 		r.how = "call"
 	case h.Leg == adminapi.ToDeadLetter:
 		r.how, r.paint = "dead letter", d.Yellow
@@ -111,7 +112,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	case h.Travel != adminapi.ShortCircuited:
 		r.paint = d.Blue
 	}
-	if h.Leg == adminapi.ToStep && h.Status == http.StatusAccepted && h.Travel != "" {
+	if h.Leg == adminapi.ToStep && h.Status == http.StatusAccepted && h.Travel != "" && !recorded {
 		if r.remark = "no reply"; h.Late {
 			r.remark = "answers later"
 		}

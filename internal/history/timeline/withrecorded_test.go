@@ -65,3 +65,19 @@ func TestAPauseIsToldAsLongAsItWas(t *testing.T) {
 		t.Errorf("got %v and %v, want the real 2s and the planned 1ms", hops[1].Pause, hops[2].Pause)
 	}
 }
+
+func TestDraw_TellsHowARecordedEventAndItsDataCame(t *testing.T) {
+	var run adminapi.RecordedRun
+	run.Started = time.Unix(1, 0)
+	run.Entries = []history.Entry{{Steps: []history.Step{{Kind: history.Call, Task: "a", At: run.Started, Status: 200, Travel: adminapi.InPod, Reference: true}}}}
+	got := new(Drawer).Draw(&Journey{Hops: OfRecorded(&run).Hops, Recorded: true})
+	if !strings.Contains(got, "reference") || !strings.Contains(got, adminapi.InPod) && !strings.Contains(got, "in pod") {
+		t.Errorf("got\n%s", got)
+	}
+}
+
+func TestJourney_BeginsWithItsEarliestHop(t *testing.T) {
+	if j := (&Journey{Hops: []adminapi.Hop{{Start: time.Unix(2, 0)}, {Start: time.Unix(1, 0)}}}); j.begin().Unix() != 1 {
+		t.Errorf("it begins at %v", j.begin())
+	}
+}

@@ -205,7 +205,7 @@ function where(hop, run) {
   const { task, leg } = hop
   let [name, about] = [target(hop), meetsEdit(hop) ? "after an edit" : !run ? kinds[kind(hop)] : leg === "step" && hop.ending ? "the run" : leg]
   if (task && run && run.kind !== "Workflow") {
-    [name, about] = [task, "step"]
+    [name, about] = [task, hop.travel ? kinds[kind(hop)] : "step"]
   } else if (task && (leg === "step" || hop.late)) {
     const at = task.lastIndexOf("/");
     [name, about] = [task.slice(at + 1), at < 0 ? "task" : `in ${task.slice(0, at)}`]

@@ -228,7 +228,7 @@ func TestAProblemOfAllStepsIsToldOnceAndWhole(t *testing.T) {
 	}{{[]string{long, long, long}, 1}, {[]string{long, "", long}, 2}, {[]string{long}, 1}} {
 		f := &Fleet{Dispatchers: []Dispatcher{served(t, "a", map[string][]any{adminapi.FlowsPath: steps(tt.problems...), adminapi.ActivityPath: {}})}}
 		out, errs, status := run(t, "kubectl-sidestep", f, "flows")
-		if got := strings.Count(out, long); got != tt.told || status != 0 {
+		if got := strings.Count(out, long); got != tt.told || status != 0 || !strings.Contains(out, " ? ") {
 			t.Errorf("%d steps: it is told %d times, want %d; %d, %s\n%s", len(tt.problems), got, tt.told, status, errs, out)
 		}
 	}

@@ -215,6 +215,10 @@ func (a *app) flowRow(step *flowStep, name int) string {
 	if step.DeadLetters > 0 {
 		dead = short(step.DeadLetters)
 	}
+	lag := short(step.Here())
+	if step.Problem != "" && step.Lag == 0 { // the backend may not have answered
+		lag = "?"
+	}
 	paint := func(on bool, colour func(string) string, text string) string {
 		if on {
 			return colour(text)
@@ -223,7 +227,7 @@ func (a *app) flowRow(step *flowStep, name int) string {
 	}
 	return fmt.Sprintf("  %s  %7s  %s  %8s  %s  %7s  %s", s.Pad(stepName(&step.Step), name-2), rate,
 		paint(step.Failed > 0, s.Red, fmt.Sprintf("%6s", failed)), took,
-		paint(step.Paused, s.Yellow, fmt.Sprintf("%7s", short(step.Here()))), oldest,
+		paint(step.Paused, s.Yellow, fmt.Sprintf("%7s", lag)), oldest,
 		paint(step.DeadLetters > 0, s.Yellow, fmt.Sprintf("%5s", dead)))
 }
 

@@ -40,10 +40,11 @@ export function join(steps, activity, attempts) {
       flows.set(key, flow)
     }
     const a = s.subscription ? active.get(s.subscription) : undefined
+    const own = attempts.filter(one => one.subscription === s.subscription)
     flow.steps.push({
       ...s, name: stepName(s), lag: here(s), waiting: Math.min(s.waiting, here(s) - (s.attempts ?? 0)), rate: a ? a.calls / a.seconds : 0, calls: a?.calls ?? 0, failed: a?.failed ?? 0,
       took: a?.calls ? a.tookNs / a.calls / 1e6 : 0, recent: a?.recent ?? [], inPod: a?.inPod ?? 0, direct: a?.direct ?? 0, pod: a?.pod ?? "",
-      lastFailure: a?.problem ?? "", attempts: attempts.filter(one => one.subscription === s.subscription),
+      lastFailure: a?.problem ?? "", attempts: own.filter(one => one.storedFor), queued: own.filter(one => !one.storedFor).length,
     })
   }
   const all = [...flows.values()]
@@ -65,9 +66,11 @@ const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0)
  * Describes a step's long-running calls, or returns "" if there are none.
  * @param {BusyStep} s
  */
-export function atWork({ attempts }) {
-  if (!attempts.length) return ""
+export function atWork({ attempts, queued }) {
+  const waits = queued ? `${count(queued, "waits", "wait")} for a slot` : ""
+  if (!attempts.length) return waits
   const longest = age(since(attempts[0].since))
+  if (queued) return `${attempts.length} under way, ${waits}`
   return attempts.length === 1 ? `under way for ${longest}` : `${attempts.length} under way, for up to ${longest}`
 }
 

@@ -57,6 +57,8 @@ interface Attempt {
   id: string
   source: string
   type: string
+  /** Missing while the call waits for a slot. */
+  storedFor?: string
   attempt: number
   since: string
   until?: string
@@ -366,6 +368,8 @@ interface BusyStep extends Omit<Step, "attempts"> {
   lastFailure: string
   /** Calls that have been in flight for at least a second, longest first. */
   attempts: Attempt[]
+  /** The number of calls that have waited that long for a slot. */
+  queued: number
 }
 
 /** Severity: 0 is healthy, 1 is a warning, and 2 needs attention. */

@@ -14,6 +14,7 @@ const (
 	binaryDispatcher binary = "dispatcher"
 	binaryInMemory   binary = "inmemory"
 	binarySidecar    binary = "sidecar"
+	binaryNATS       binary = "nats-server"
 	// binaryOther is the prebuilt dispatcher passed with -against.
 	binaryOther binary = "other dispatcher"
 )
@@ -30,11 +31,7 @@ func (b *bench) path(name binary) string {
 func (b *bench) build(ctx context.Context, wanted []contender) error {
 	built := map[binary]bool{"": true, binaryOther: true}
 	for _, c := range wanted {
-		needed := []binary{c.binary}
-		if c.sidecar {
-			needed = append(needed, binarySidecar)
-		}
-		for _, name := range needed {
+		for _, name := range []binary{c.binary, c.also} {
 			if built[name] {
 				continue
 			}
@@ -54,6 +51,8 @@ func (b *bench) buildOne(ctx context.Context, name binary) error {
 		return process.BuildDispatcher(ctx, b.path(name))
 	case binarySidecar:
 		return process.BuildSidecar(ctx, b.path(name))
+	case binaryNATS:
+		return process.Build(ctx, "github.com/nats-io/nats-server/v2", b.path(name))
 	default:
 		return process.Build(ctx, "./inmemory", b.path(name))
 	}

@@ -46,7 +46,7 @@ func startColocated(ctx context.Context, b *bench, base, dir string) (*instance,
 		p.Stop()
 		return nil, err
 	}
-	i.beside = p.Child
+	i.beside = append(i.beside, p.Child)
 	i.check = i.wasLocal
 	return i, nil
 }

@@ -86,12 +86,11 @@ type contender struct {
 	title string
 	// ingress limits the measurement to accepting events, up to the 202 response.
 	ingress bool
-	// binary is the program to build; "" means the running program itself. If sidecar is set, the sidecar is built too.
-	binary  binary
-	sidecar bool
+	// binary is the program to build; "" means the running program itself. Some contenders also need a second program.
+	binary, also binary
 	// apart leaves the contender out of the default run; it must be selected explicitly.
 	apart bool
-	// class groups comparable contenders. With -against or -broker, a class's members run together and get the load in turns.
+	// class groups comparable contenders. With -against, -broker or -turns, a class's members run together and get the load in turns.
 	class string
 	// arrivals disables timing from step to step, for flows whose events go to a single step, or to several in parallel.
 	arrivals bool
@@ -103,12 +102,12 @@ type contender struct {
 
 // contenders returns all contenders, in the order of the report.
 func contenders() []contender {
-	return slices.Concat(hopContenders(), diskContenders(), tailContenders())
+	return slices.Concat(hopContenders(), diskContenders(), tailContenders(), backendContenders())
 }
 
 func hopContenders() []contender {
 	return []contender{
-		{name: netHTTP, title: "net/http loop", start: roleBefore(roleNetHTTP)},
+		{name: netHTTP, title: "net/http loop", class: classAlways, start: roleBefore(roleNetHTTP)},
 		{name: fastHTTP, title: "fasthttp loop", start: roleBefore(roleFastHTTP)},
 		{name: direct, title: "direct chain", start: startDirect},
 		{name: inMemory, title: "in-memory channel", binary: binaryInMemory, start: startInMemory},
@@ -117,7 +116,7 @@ func hopContenders() []contender {
 		{name: sidestepNever, title: "Sidestep Never", class: classNever, binary: binaryDispatcher, start: startSequence(binaryDispatcher, "Never")},
 
 		{name: deduplicating, title: "Always, with deduplicate", apart: true, binary: binaryDispatcher, start: startSequence(binaryDispatcher, "Always, deduplicate: 24h")},
-		{name: colocated, title: "Sidestep Colocated", apart: true, binary: binaryDispatcher, sidecar: true, start: startColocated},
+		{name: colocated, title: "Sidestep Colocated", apart: true, binary: binaryDispatcher, also: binarySidecar, start: startColocated},
 
 		{name: accept, title: "HTTP 202, nothing stored", ingress: true, start: roleBefore(roleAccept)},
 		{name: storePublish, title: "raw publish, in process", ingress: true, measure: measurePublish},

@@ -7,12 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/generate"
-	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
-	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // Constants for the report of `make bench-disk`.
@@ -110,18 +106,15 @@ func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 func flowName(i int) string { return sequenceName + strings.TrimPrefix(fmt.Sprint(i), "0") }
 
 func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*instance, error) {
+	if d.disk == storeProcess {
+		return startOnServers(1, false)(ctx, b, base, dir)
+	}
 	var yaml, setting, trace string
 	for i := range d.flows {
-		yaml += strings.Replace(sequenceYAML(d.shortCircuit, allSteps(base)), "name: "+sequenceName, "name: "+flowName(i), 1) + "---\n"
+		yaml += "---\n" + strings.Replace(sequenceYAML(d.shortCircuit, allSteps(base)), "name: "+sequenceName, "name: "+flowName(i), 1)
 	}
 	var under []string
-	var store *process.Child
 	switch d.disk {
-	case storeProcess:
-		var err error
-		if store, setting, err = startStore(ctx, b, dir); err != nil {
-			return nil, err
-		}
 	case countedDisk, slowDisk:
 		trace = filepath.Join(dir, "syncs")
 		// With -D, the dispatcher remains our direct child, and strace exits when it does.
@@ -133,52 +126,16 @@ func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*insta
 	case realDisk:
 		setting = syncedStore
 	}
-	yaml += fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {%s}\n", setting)
+	yaml += configYAML(setting)
 	i, err := startCommand(ctx, append(under, b.path(d.build)), dir, yaml)
 	if err != nil {
-		if store != nil {
-			store.Stop()
-		}
 		return nil, err
 	}
-	i.beside, i.trace, i.alone = store, trace, d.disk == realDisk
+	i.trace, i.alone = trace, d.disk == realDisk
 	for n := 0; n < d.flows && d.flows > 1; n++ {
 		i.variety.URLs = append(i.variety.URLs, strings.Replace(i.url, "/"+sequenceName, "/"+flowName(n), 1))
 	}
 	return i, nil
-}
-
-// startStore starts sidestep-store, and returns the settings that connect a dispatcher to it.
-func startStore(ctx context.Context, b *bench, dir string) (*process.Child, string, error) {
-	password := filepath.Join(dir, "password")
-	if err := os.WriteFile(password, []byte(time.Now().String()), 0o600); err != nil {
-		return nil, "", fmt.Errorf("write the store's password: %w", err)
-	}
-	var addresses [3]string
-	for i := range addresses {
-		var err error
-		if addresses[i], err = freeport.Address(); err != nil {
-			return nil, "", err
-		}
-	}
-	// process.Start waits for a URL on stdout. The store prints none, so the shell prints a dummy.
-	child, err := process.Start(ctx, process.Command{Name: "the store", Path: "sh", Args: []string{
-		"-c", `echo http://store; exec "$@"`, "sh", b.path(binaryDispatcher), "store", "--data", filepath.Join(dir, "store"), "--name", "store",
-		"--listen", addresses[0], "--cluster", addresses[1], "--monitor", addresses[2], "--certificates", "", "--password-file", password,
-	}})
-	if err != nil {
-		return nil, "", err
-	}
-	for end := time.Now().Add(process.StartTimeout); ; {
-		if _, err = fetch(ctx, "http://"+addresses[2]+"/healthz"); err == nil {
-			break
-		}
-		if time.Now().After(end) || !sleep.For(ctx, 100*time.Millisecond) {
-			child.Stop()
-			return nil, "", child.Explain(err)
-		}
-	}
-	return child, fmt.Sprintf(`backend: nats, nats: "{url: 'nats://%s', user: sidestep, passwordFile: '%s'}"`, addresses[0], password), nil
 }
 
 // countSyncs counts the disk syncs in strace's output. A directory sync counts twice: it follows an O_SYNC write, which is also a

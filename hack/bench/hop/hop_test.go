@@ -71,8 +71,8 @@ func TestSidestepCarriesEveryEventUnaltered(t *testing.T) {
 		t.Skip("builds the dispatcher")
 	}
 	t.Parallel()
-	r := smoke(t, strings.Join([]string{sidestepAlways, sidestepNever, colocated, sidestepIngress}, ","))
-	for _, name := range []string{sidestepAlways, sidestepNever, colocated} {
+	r := smoke(t, strings.Join([]string{sidestepAlways, sidestepNever, colocated, onStore, sidestepIngress}, ","))
+	for _, name := range []string{sidestepAlways, sidestepNever, colocated, onStore} {
 		wantMeasured(t, r, name, hopP50, hopP99, perSecond, peakRSS, allocs)
 	}
 	wantMeasured(t, r, sidestepIngress, perSecond, answerP50, allocs)
@@ -148,7 +148,7 @@ func TestOnlyKnownContendersAreChosenAndInTheReportsOrder(t *testing.T) {
 	got, err = choose("")
 	if want := slices.DeleteFunc(names(contenders()), func(s string) bool {
 		return s == colocated || s == deduplicating || s == channelFanOut || strings.HasPrefix(s, "other-") || strings.HasPrefix(s, "broker-") ||
-			strings.HasPrefix(s, "synced-") || strings.HasPrefix(s, diskPrefix) || strings.HasPrefix(s, tailsPrefix)
+			strings.HasPrefix(s, "synced-") || strings.HasPrefix(s, diskPrefix) || strings.HasPrefix(s, tailsPrefix) || strings.HasPrefix(s, backendPrefix)
 	}); err != nil || !slices.Equal(names(got), want) {
 		t.Errorf("nothing asked for: got %v, %v, want %v", names(got), err, want)
 	}

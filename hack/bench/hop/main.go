@@ -31,7 +31,9 @@ type options struct {
 	colocate    bool
 	broker      bool
 	disk, tails bool
+	turns       bool
 	against     string
+	kafka, peer string
 	write       string
 	profile     string
 	profileLoad string
@@ -80,6 +82,9 @@ func parse(args []string, help io.Writer) (options, error) {
 	f.BoolVar(&o.disk, "disk", false, "measure what syncs cost, also on a slow disk; needs strace")
 	f.BoolVar(&o.tails, "tails", false, "measure the slowest events, at a fixed rate and in bursts")
 	f.StringVar(&o.against, "against", "", "compare with another build of the dispatcher, that of this `FILE`; without -only nothing else is measured")
+	f.BoolVar(&o.turns, "turns", false, "run comparable contenders together, and give them the load in short turns")
+	f.StringVar(&o.kafka, "kafka", "", "`ADDRESS` of a Kafka broker for "+onKafka+"; its topics are not deleted afterwards")
+	f.StringVar(&o.peer, "peer", "", "`PROGRAM` of "+onPeer+": it gets the steps' URLs, prints the URL of another engine's flow through them, and waits")
 	f.StringVar(&o.write, "write", "", "also write the report to this Markdown file, between its markers")
 	f.StringVar(&o.profile, "profile", "", "instead of measuring, take a CPU profile of this contender of Sidestep")
 	f.StringVar(&o.profileLoad, "profile-load", loadFlow, "what it does meanwhile: "+loadFlow+" (32 in flight) or "+loadHops+" (one at a time)")
@@ -128,7 +133,7 @@ func (o options) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	b := &bench{
-		dir: dir, against: o.against, takeTurns: o.against != "" || o.broker || o.disk,
+		dir: dir, against: o.against, kafka: o.kafka, peer: o.peer, takeTurns: o.turns || o.against != "" || o.broker || o.disk,
 		loads: fullLoads(), progress: os.Stderr, inOrder: strings.HasPrefix(wanted[0].name, tailsPrefix),
 	}
 	if o.quick {

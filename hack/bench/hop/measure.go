@@ -26,6 +26,8 @@ import (
 type bench struct {
 	dir     string // temporary directory for all files
 	against string // the other build of the dispatcher, "" for none
+	kafka   string // the address of -kafka
+	peer    string // the program of -peer
 	// takeTurns starts the contenders of one class together, and alternates the load between them.
 	takeTurns bool
 	loads     loads
@@ -156,8 +158,8 @@ func (p *pair) cost() (sample, error) {
 		}
 		s[peakRSS] = float64(rss) / (1 << 20)
 	}
-	if p.beside != nil {
-		rss, err := p.beside.PeakRSS()
+	for _, c := range p.beside {
+		rss, err := c.PeakRSS()
 		if err != nil {
 			return nil, err
 		}
@@ -200,7 +202,7 @@ func (p *pair) used(ctx context.Context) (u used, err error) {
 	if u.steps, err = p.steps.CPU(); err != nil {
 		return u, err
 	}
-	for _, c := range []*process.Child{p.child, p.beside} {
+	for _, c := range append([]*process.Child{p.child}, p.beside...) {
 		if c == nil {
 			continue
 		}

@@ -23,8 +23,8 @@ type instance struct {
 	url string // where events are posted
 	// child is the contender's process, or nil if the steps call each other directly.
 	child *process.Child
-	// beside is an optional second process, such as a sidecar or a store.
-	beside *process.Child
+	// beside lists the contender's other processes, such as a sidecar or the backend's servers.
+	beside []*process.Child
 	// check, if set, verifies afterwards that the contender really worked in the intended mode.
 	check func(ctx context.Context) error
 	// admin is the address that serves /debug/pprof, if any.
@@ -40,8 +40,12 @@ func (i *instance) stop() {
 	if i.child != nil {
 		i.child.Stop()
 	}
-	if i.beside != nil {
-		i.beside.Stop()
+	stopAll(i.beside)
+}
+
+func stopAll(children []*process.Child) {
+	for _, c := range children {
+		c.Stop()
 	}
 }
 
@@ -92,13 +96,12 @@ const syncedStore = `nats: "sync: always"`
 // startConfigured starts a Sequence of Sidestep with one setting in config-sidestep.
 func startConfigured(shortCircuit string, uris func(base string) []string, setting string) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, b *bench, base, dir string) (*instance, error) {
-		return startFlow(ctx, b, binaryDispatcher, dir, sequenceYAML(shortCircuit, uris(base))+fmt.Sprintf(`---
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: config-sidestep}
-data: {%s}
-`, setting))
+		return startFlow(ctx, b, binaryDispatcher, dir, sequenceYAML(shortCircuit, uris(base))+configYAML(setting))
 	}
+}
+
+func configYAML(setting string) string {
+	return fmt.Sprintf("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {%s}\n", setting)
 }
 
 // startHanging starts Sidestep with a Sequence whose only step never responds. Accepted events stay in the log, so delivery adds

@@ -50,7 +50,7 @@ func tailContenders() (all []contender) {
 		{contender: contender{name: "tails-always", title: "Always", start: plain}},
 		{contender: contender{name: "tails-never", title: "Never", start: startSequence(binaryDispatcher, "Never")}},
 		{contender: contender{name: "tails-key", title: "PerKey", start: startSequence(binaryDispatcher, "Always, ordering: PerKey")}, variety: generate.Variety{Keys: 256}},
-		{contender: contender{name: "tails-pod", title: "Colocated", sidecar: true, start: startColocated}, moreBursts: true},
+		{contender: contender{name: "tails-pod", title: "Colocated", also: binarySidecar, start: startColocated}, moreBursts: true},
 		{contender: contender{name: "tails-broker", title: "Broker", start: startCascade("Always")}},
 		{contender: contender{name: "tails-join", title: "join", start: startJoin}},
 		{contender: contender{name: "tails-answers", title: "answers", start: plain}, variety: generate.Variety{Prefer: "wait=30"}},

@@ -20,7 +20,7 @@
 //   - creating, sealing and deleting logs and groups: catalog.go, logs.go, groups.go, shard.go; fences: remover.go; consumers
 //     that are created lazily: lategroups.go; counting unacked records: lag.go
 //   - replicated streams: why and when they use limits retention: retention.go, olderprocesses.go; removing their acked records:
-//     trim.go, deletions.go
+//     trim.go, deletions.go, skipped.go
 //   - connections and authentication: dial.go, credentials.go
 //   - the embedded server: server.go; workarounds for its faults after a kill: repair.go, tombstones/, anchor.go, lastmessage.go;
 //     its memory use and shared fsyncs: internal/natsserver

@@ -219,7 +219,10 @@ func (o *order) recover() bool {
 		if missing == 0 {
 			return true
 		}
-		search.advance(o.ctx, i)
+		// Only old servers need this workaround. It is risky, because a server reports a failed read as "no message".
+		if isBefore(o.m.b.nc.ConnectedServerVersion(), 2, 15, 0) {
+			search.advance(o.ctx, i)
+		}
 		if n > 1 {
 			// Pause until the missing records may be due for redelivery. Fetching at once would only bring newer records.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)

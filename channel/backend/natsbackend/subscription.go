@@ -108,7 +108,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 		m.buffer = defaultBuffer
 	}
 	m.buffer = max(m.buffer, minBuffer)
-	if e.Of != "" && !backend.IsPartition(log) && b.config.trims() {
+	if b.deletesBeforeAck(&e) {
 		m.deletions = new(deletionQueue)
 	}
 	if b.late.await(m) {

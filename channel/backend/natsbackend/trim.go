@@ -56,6 +56,7 @@ type localAck struct{ stored, acked int64 }
 type trimmedLog struct {
 	readers       int
 	floor, purged uint64
+	side          *entry // nil unless the log is a side log
 }
 
 // acked remembers an ack, because the server does not report which records above the ack floor are acked.
@@ -233,13 +234,32 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	if size >= largeLog || s.b.maxBytes > 0 && int64(state.Bytes) > s.b.maxBytes/4 {
 		pause, minAge = busy, 0
 	}
-	was := t.logs[subject]
-	now = trimmedLog{readers: len(readers), floor: lowestFloor(readers, state.LastSeq), purged: was.purged}
+	was, known := t.logs[subject]
+	now = trimmedLog{readers: len(readers), floor: lowestFloor(readers, state.LastSeq), purged: was.purged, side: was.side}
+	if !known {
+		if now.side, err = s.b.sideLogAt(ctx, subject); err != nil {
+			return now, err
+		}
+	}
 	if floor := min(was.floor, now.floor); floor > now.purged {
-		if slices.ContainsFunc(readers, func(c *jetstream.ConsumerInfo) bool { return isStalled(c, busy) }) {
-			now.purged, err = s.deleteUpTo(ctx, subject, floor)
-		} else {
-			now.purged, err = s.purge(ctx, subject, floor, minAge)
+		// In a side log, only the records from before its consumer was made may be removed here: see skipped.go.
+		unwanted := floor
+		if now.side != nil && stream.Config.Retention == jetstream.LimitsPolicy {
+			for _, c := range readers {
+				unwanted = min(unwanted, max(c.Config.OptStartSeq, 1)-1)
+			}
+		}
+		switch {
+		case unwanted <= now.purged:
+			if skipped, err := s.rewind(ctx, now.side, floor); skipped || err != nil {
+				now.floor = 0 // the floor is void after a rewind, so two new passes must agree on it
+				return now, err
+			}
+			now.purged = floor
+		case slices.ContainsFunc(readers, func(c *jetstream.ConsumerInfo) bool { return isStalled(c, busy) }):
+			now.purged, err = s.deleteUpTo(ctx, subject, unwanted)
+		default:
+			now.purged, err = s.purge(ctx, subject, unwanted, minAge)
 		}
 		if err != nil {
 			return now, err

@@ -118,6 +118,24 @@ func TestTrim(t *testing.T) {
 		await.For(t, "the lag", left(t, b, side, "g", 2))
 	})
 
+	t.Run("a side log's records are delivered again if its consumer forgets them", func(t *testing.T) {
+		for _, purpose := range []string{"retry-2s", "retry-ordered"} {
+			side := backend.SideLog(makeLog(t, b, false, "g"), "g", purpose)
+			noError(t, backend.EnsureSideLog(ctxOf(t), b, side))
+			publish(t, b, side, records...)
+			s := subscribe(t, b, side, "g", backend.Options{})
+			held := receiveSome(t, s, 6)
+			ackAll(t, s, held[0], held[3])
+			for _, d := range held { // A bare ack leaves the consumer as a lost state would: the record is stored, but not pending.
+				_, err := b.nc.RequestWithContext(ctxOf(t), d.Token.(*holding).reply, ack)
+				noError(t, err)
+			}
+			noError(t, s.Close())
+			s = subscribe(t, b, side, "g", backend.Options{})
+			wantReceived(t, s, "r1", "r2", "r4", "r5")
+		}
+	})
+
 	t.Run("a record with the sequence of a lost one is not deleted", func(t *testing.T) {
 		log := makeLog(t, b, false, "g")
 		publish(t, b, log, "new")

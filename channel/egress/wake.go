@@ -3,12 +3,10 @@ package egress
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -47,31 +45,6 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 	if err != nil {
 		return err
 	}
-	u, _ := url.Parse(t.URL) // c.endpoint has checked it
-	var hosts []string
-	if pods, ok := c.routeTo(e, 0).replicas.(NamedReplicas); ok && t.Wake != "" {
-		hosts = pods.Hosts()
-	}
-	if len(hosts) < 2 {
-		return e.wake(ctx, t, u, e.host, via)
-	}
-	// Wake all addresses, because the event's address is chosen only when the event is sent.
-	var all sync.WaitGroup
-	errs := make([]error, len(hosts))
-	for i, host := range hosts {
-		all.Go(func() { errs[i] = e.wake(ctx, t, &url.URL{Scheme: u.Scheme, Host: host}, host, Activator{}) })
-	}
-	all.Wait()
-	return errors.Join(errs...)
-}
-
-// NamedReplicas is an optional extension of Replicas.
-type NamedReplicas interface {
-	// Hosts returns the distinct values of Replica.Host, without "".
-	Hosts() []string
-}
-
-func (e *endpoint) wake(ctx context.Context, t *Target, u *url.URL, host string, via Activator) error {
 	stay := hangUpAtActivator
 	if !e.lean || via.Address == "" { // use the URL, as the events do
 		via, stay = Activator{}, hangUpAfter
@@ -83,11 +56,12 @@ func (e *endpoint) wake(ctx context.Context, t *Target, u *url.URL, host string,
 		method, agent = http.MethodOptions, probeAgent
 		request = httptrace.WithClientTrace(request, &httptrace.ClientTrace{WroteHeaders: func() { time.AfterFunc(stay, hangUp) }})
 	}
+	u, _ := url.Parse(t.URL) // c.endpoint has checked it
 	req, err := http.NewRequestWithContext(request, method, u.Scheme+"://"+cmp.Or(via.Address, u.Host)+cmp.Or(t.Wake, "/"), http.NoBody)
 	if err != nil {
 		return err
 	}
-	req.Host = host
+	req.Host = e.host
 	req.Header.Set("User-Agent", agent)
 	for _, h := range via.Headers {
 		req.Header.Set(h.Name, h.Value)

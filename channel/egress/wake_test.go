@@ -36,30 +36,3 @@ func TestWake_SendsNoSecretAndDoesNotStayAtTheActivator(t *testing.T) {
 		}
 	}
 }
-
-type namedReplicas struct {
-	egress.Replicas
-	hosts []string
-}
-
-func (r namedReplicas) Len() int        { return len(r.hosts) }
-func (r namedReplicas) Hosts() []string { return r.hosts }
-
-func TestWake_ReachesEachAddress(t *testing.T) {
-	t.Parallel()
-	seen, pods := make(chan string, 4), namedReplicas{}
-	for range 2 {
-		s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { seen <- r.Host }))
-		defer s.Close()
-		pods.hosts = append(pods.hosts, s.Listener.Addr().String())
-	}
-	c := egress.New(egress.Config{Replicas: func(egress.Origin, bool) egress.Replicas { return pods }})
-	defer c.Close()
-	err := c.Wake(t.Context(), &egress.Target{URL: "http://" + pods.hosts[0], Wake: "/healthz"}, egress.Activator{})
-	if err != nil || len(seen) != 2 {
-		t.Fatalf("%d requests, %v", len(seen), err)
-	}
-	if first := <-seen; first == <-seen {
-		t.Errorf("both requests went to %s", first)
-	}
-}

@@ -138,15 +138,3 @@ func (m *member) stopDialing() {
 		m.redial = nil
 	}
 }
-
-// Hosts implements egress.NamedReplicas.
-func (g *Group) Hosts() (all []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, m := range g.listed {
-		if m.Host != "" && !slices.Contains(all, m.Host) {
-			all = append(all, m.Host)
-		}
-	}
-	return all
-}

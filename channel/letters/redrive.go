@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
@@ -272,8 +273,9 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if err != nil {
 		return err
 	}
-	if err := st.NoteCopy(st.Working, l.step, letter.Event); err != nil {
-		return fmt.Errorf("%w, as the payload store is full or away: %w", errStays, err)
+	// Go on without the note if the payload store is full, because a redrive is how its room is freed.
+	if err := st.NoteCopy(st.Working, l.step, letter.Event); err != nil && !errors.Is(err, claimcheck.ErrFull) {
+		return fmt.Errorf("%w, as the payload store is away: %w", errStays, err)
 	}
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup

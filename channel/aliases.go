@@ -29,7 +29,7 @@ const (
 	PodLost                = engine.PodLost
 )
 
-// MinWakeShare is a threshold: a step or revision is woken only if at least this fraction of events reaches it.
+// MinWakeShare is the fraction of events that a scaled-to-zero step or revision must receive to be worth starting ahead of time.
 const MinWakeShare = waking.MinShare
 
 // These types are documented in package [waking].
@@ -156,7 +156,7 @@ var (
 	ErrSecretsAway = workflows.ErrSecretsAway
 )
 
-// DryRun makes a workflow run's calls for "sidestep test". Its API uses internal types, so other programs cannot use it.
+// DryRun executes a workflow's calls for the "sidestep test" command. Other programs cannot use it, because its API has internal types.
 type DryRun = workflows.DryRun
 
 // NewDryRun starts a dry run of the workflow in channel c. p is the workflow's definition.
@@ -164,9 +164,8 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 	return workflows.NewDryRun(c, p, id, input, clock)
 }
 
-// KeepPayloads returns a hook for swapbackend.Config.Copying. When a record is copied to another backend, the hook renews the
-// record's payloads, so that they are not deleted as too old. The given function returns the payload store, or nil until that is
-// open.
+// KeepPayloads returns a hook that keeps a record's stored payloads from expiring when the record is copied to another backend. Use it as
+// swapbackend.Config.Copying. The store() function may return nil until the payload store is open.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

@@ -45,9 +45,9 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Observer, if not nil, is notified of the outcome of each event.
 	Observer Observer
-	// HeadStart reports whether delivery from a log ("namespace/name") may begin while the event is still being stored. It is
-	// called for each incoming event, and must return false if another process that reads the log would deliver the event too. If
-	// nil, events are always stored first.
+	// HeadStart is asked, for each incoming event, whether delivery may begin while the event is still being stored in the log
+	// ("namespace/name"). It must return false if another process would then deliver the stored event a second time. Nil means always
+	// store first.
 	HeadStart func(log string) bool
 	// Tracer, if not nil, creates a span for each delivery attempt.
 	Tracer Tracer

@@ -128,9 +128,9 @@ func (d *Dispatcher) TryNow(ctx context.Context, want func(*Channel, *Subscripti
 	return d.engine.TryNow(ctx, want)
 }
 
-// SetBesideOlderRelease tells d whether an older Sidestep release reads the same logs, or soon will. If so, d keeps waiting
-// events only in memory, and stops reading the retry side logs. Use RollBack to recover the events left in those logs. Dead
-// letters are stored as usual.
+// SetBesideOlderRelease turns compatibility mode on or off. Turn it on before an older Sidestep release reads the same logs. In this mode
+// events wait only in memory. Events already in retry side logs stay unread; use RollBack to recover them. Dead letters are stored as
+// usual.
 func (d *Dispatcher) SetBesideOlderRelease(is bool) { d.engine.SetBesideOlderRelease(is) }
 
 // Accept is like Publish, but returns a Repeat if e is a duplicate. sender is the request's authenticated identity, or "".
@@ -258,9 +258,9 @@ func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled stores the event that starts a scheduled workflow run. It takes the due times of this run and of the next. Until
-// the next run is due, repeated calls start only one run, even across dispatchers if they share a payload store. Outside senders
-// cannot use the name by which the calls are deduplicated.
+// StartScheduled starts the workflow run that is scheduled for the time "due". Repeated calls start only one run, until the time "next",
+// when the following run is due. That holds across all dispatchers that share a payload store. Events from outside cannot interfere with
+// this deduplication.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
@@ -324,9 +324,9 @@ func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 	return d.canceller.LearnMigrations(ctx)
 }
 
-// ShareVersions protects events when processes see a change to a flow at very different times. The processes must share their
-// consumer groups and a payload store. Before switching tables, each process calls ShareVersions with the old and the new table.
-// From then on, an event whose flow version is too new for this process waits for a process that has that version.
+// ShareVersions keeps a process with an outdated flow from delivering events of a newer version. Such events wait for a process that is up
+// to date. Each process must call it with the old and the new table before switching. The processes must share their consumer groups and a
+// payload store.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }

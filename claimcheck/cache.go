@@ -73,7 +73,7 @@ func (k *cache) begin(length int64) *cachedPayload {
 	return &cachedPayload{cache: k, data: buf[:length], users: 1}
 }
 
-// take returns a free buffer. If there is none, it reserves capacity for a new one and returns nil. ok is false if the cache is full.
+// take finds room in the cache, or returns false. The buffer is a recycled one, or nil if the caller must allocate it.
 func (k *cache) take(size int) (buf []byte, ok bool) {
 	for {
 		if free := k.free[size]; len(free) > 0 {

@@ -146,8 +146,8 @@ func (r *Checkroom) Storing() []string {
 	return ids
 }
 
-// Holds reports whether a store is still in use: it has payloads or metadata objects (notes, notices), or this process is writing
-// to it. Once Holds returns false for a store that is no longer current, it always will.
+// Holds reports whether a store is still in use, because it contains any of our objects or this process is writing to it. For a store that
+// no longer takes new payloads, a false result is final.
 func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	s, err := r.store(id)
 	if err != nil {
@@ -283,8 +283,8 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	return c, nil
 }
 
-// lateFor returns a function that reports whether the upload of c has taken more than half of the TTL. Such an upload must fail,
-// because the sweeper could delete the payload before its publisher renews it.
+// lateFor returns a function that reports whether the upload of c is too slow and must fail. Once half of the TTL has passed, the payload
+// could expire and be deleted before its publisher renews it.
 func (r *Checkroom) lateFor(c *Claim) func() bool {
 	return func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
 }

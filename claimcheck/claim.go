@@ -52,8 +52,8 @@ func (c *Claim) validate() error {
 	return c.validateLocation()
 }
 
-// validateLocation returns an error unless c names a payload in its owner's namespace. It accepts a claim parsed from a link,
-// whose Owner is only a namespace.
+// validateLocation checks that c points to a payload in the namespace of c.Owner. The owner may be a bare namespace, as it is in claims
+// parsed from download links.
 func (c *Claim) validateLocation() error {
 	if c.Store == "" || len(c.Store) > MaxStoreID {
 		return fmt.Errorf("store id of %d bytes", len(c.Store))

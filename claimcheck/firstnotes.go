@@ -34,7 +34,7 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 	return s.Put(ctx, name, bytes.NewReader(data))
 }
 
-// OncePrefix starts the names of notes (small named objects) that have a few hundred bytes but may number in the millions.
+// OncePrefix starts the names of deduplication notes. Each has only a few hundred bytes, but there may be millions.
 const OncePrefix = "once-"
 
 // IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep such notes apart from other objects.
@@ -56,12 +56,10 @@ const (
 	createTimeout = 10 * time.Second
 )
 
-// FirstNote stores text as a note for ttl, and returns text. If the name already has a note, and the callback says that it is
-// still valid, FirstNote returns that note's text instead. All callers in one process get the same text, and so do all processes
-// if the store supports Create.
-//
-// A store can create an object atomically, but cannot replace one conditionally. To replace an obsolete note, FirstNote therefore
-// creates a successor under a name derived from the old note's hash, and then copies it over the old note.
+// FirstNote lets concurrent callers agree on one text for a name: the first writer wins. If a note exists and holds reports it still
+// valid, its text is returned. If not, text is stored for ttl and returned. Agreement across processes needs a store that supports Create.
+// Stores have no compare-and-swap, so callers race to replace an obsolete note by creating a successor named after its hash. The winner's
+// note is then copied over the old one.
 func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text []byte, ttl time.Duration, holds func([]byte) bool) ([]byte, error) {
 	object, err := noteObject(namespace, name)
 	if err != nil {

@@ -38,8 +38,8 @@ type signingKey struct {
 // Secret is a secret from which signing keys are derived.
 type Secret struct {
 	Bytes []byte
-	// RecordsOnly makes this secret valid for record headers only, so links signed with it are refused. Set it if the secret has
-	// leaked to people who could forge links but cannot write records.
+	// RecordsOnly rejects download links signed with this secret, but still accepts record headers. Use it for a leaked secret, if those
+	// who have it cannot write records.
 	RecordsOnly bool
 }
 

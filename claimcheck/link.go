@@ -12,7 +12,8 @@ import (
 // LinkPath is the path prefix of links on the server of Checkroom.Handler.
 const LinkPath = "/claims/"
 
-// Link keeps a payload alive by writing a marker object. The marker's expiry is rounded up to linkGrid, so many links share one.
+// linkGrid lets many download links share the one marker object that keeps their payload alive: the marker's expiry is rounded up to a
+// multiple of linkGrid.
 const linkGrid = 15 * time.Minute
 
 // Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload
@@ -44,8 +45,8 @@ func (r *Checkroom) SignLink(c Claim, expires time.Time) string {
 	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, wholeSeconds(expires))))
 }
 
-// ParseLink parses a path returned by Link, or fails with ErrSignature or ErrExpired. The claim can only be used with OpenRanges,
-// because its Owner is just a namespace and its SHA256 is not set.
+// ParseLink parses a path returned by Link, or fails with ErrSignature or ErrExpired. The claim is incomplete: it has no SHA256, and its
+// Owner is only a namespace. Use it only with OpenRanges.
 func (r *Checkroom) ParseLink(path string) (Claim, time.Time, error) {
 	token, ok := strings.CutPrefix(path, LinkPath)
 	if !ok {

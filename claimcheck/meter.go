@@ -5,11 +5,10 @@ import (
 	"io"
 )
 
-// Meter wraps a reader for use as Payload.Rest, and charges the bytes to a namespace's quota as they are read. Checking the quota only
-// before the upload would miss concurrent uploads and payloads of unknown length. Close the returned reader once the payload is stored.
-//
-// A read fails with a QuotaError once the namespace uses more than "quotas" times its quota; 0 disables this check. If the payload alone
-// exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying would not help.
+// Meter wraps a reader for Payload.Rest, so that bytes count against a namespace's quota as they arrive. A check before the upload would
+// miss concurrent uploads and payloads of unknown length. Close the reader once the payload is stored. The quotas argument is a
+// multiplier: reads fail with a QuotaError above that multiple of the quota, or never if it is 0. If the payload alone exceeds the
+// SetQuota limit, retrying cannot help, so the error also wraps ErrTooLarge.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }
@@ -54,7 +53,7 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end makes further reads fail with the given error. It releases the counted bytes at once, so that a concurrent upload can use them.
+// end stops the upload: further reads fail with why. Its bytes stop counting as used space at once, which leaves room for other uploads.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

@@ -19,15 +19,15 @@ import (
 const (
 	notes       = "note/"
 	globalNotes = "global-note/"
-	// noteVersion differs from formatVersion, so that a note cannot pass for a claim header, which is signed with the same key.
+	// noteVersion is a note's first byte. Notes and claim headers share a signing key, so this byte must differ from formatVersion.
 	noteVersion = 'n'
 
 	// NoteTTL is the default lifetime of a note.
 	NoteTTL = 24 * time.Hour
 	// maxNote limits the bytes that are read for a note. It exceeds the largest record of any backend.
 	maxNote = 128 << 20
-	// A sweep reads a note to find its expiry only if the note has at most maxLastingNote bytes. Larger notes are deleted after
-	// NoteTTL.
+	// maxLastingNote is the largest note that can outlive NoteTTL. The sweep deletes larger notes after NoteTTL, without reading their
+	// expiry.
 	maxLastingNote = 16 << 10
 )
 
@@ -147,7 +147,7 @@ func readSigned(ctx context.Context, s Store, object string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(from, maxNote))
 }
 
-// noteText returns the bytes that follow a note's expiry field, or ErrNotFound if the note is malformed or has expired.
+// noteText strips the header from a stored note and returns the rest. A malformed or expired note gives ErrNotFound.
 func (r *Checkroom) noteText(object string, note []byte) ([]byte, error) {
 	if len(note) == 0 || note[0] != noteVersion {
 		return nil, ErrNotFound

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// OtherKeyOwner returns the owner stated in a claim header that was signed with an unknown key. Such a header cannot be verified,
-// so it gives no access to its payload.
+// OtherKeyOwner returns the channel named in a claim header whose signing key is unknown. The header cannot be verified, so it gives no
+// access to the payload.
 func (r *Checkroom) OtherKeyOwner(header string) (owner string, ok bool) {
 	c, ok := r.keys.ofOtherKey(header)
 	return c.Owner, ok
 }
 
-// RenewOfOtherKey extends the life of a payload whose header was signed with an unknown key, so that the payload still exists
-// when the key is restored. Trusting the unverified header is safe, because a forged header can only delay a deletion.
+// RenewOfOtherKey keeps a payload from expiring while the key that signed its header is missing, in case the key is restored. The header
+// cannot be verified, but a forged one could only delay a deletion.
 func (r *Checkroom) RenewOfOtherKey(ctx context.Context, header string) error {
 	c, ok := r.keys.ofOtherKey(header)
 	if !ok || r.storage.Load().stores[c.Store] == nil {

@@ -23,7 +23,7 @@ type parallelHasher struct {
 	excess  [1]byte
 }
 
-// maxWaitingParts is the capacity of the hashing queue. The largest cached payload fits, if it arrives in parts of 64 KiB.
+// maxWaitingParts is how many parts may wait to be hashed. It is enough for the largest cached payload, in 64 KiB parts.
 const maxWaitingParts = maxCachedPayload / chunkSize
 
 func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelHasher {

@@ -20,10 +20,11 @@ import (
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since
 const (
-	// quotaInterval is how often free space is checked. The check comes early once the fraction 1/quotaStep of that space is used up.
+	// quotaInterval is how often free space is checked. The next check comes early if new payloads fill 1/quotaStep of the free space.
 	quotaInterval = 5 * time.Second
 	quotaStep     = 8
-	// After listing the store, Watch pauses quotaShare times as long as the listing took, but no longer than quotaPause.
+	// These limit the time that Watch spends listing the store. A listing that took d is followed by a pause of min(d*quotaShare,
+	// quotaPause).
 	quotaShare = 20
 	quotaPause = 10 * time.Minute
 	// quotaList is the maximum age of a cached store listing. A put, a delete or an exceeded quota invalidates it earlier.
@@ -73,8 +74,8 @@ type usage struct {
 	writing  budget.Usage     // bytes of the puts in flight
 }
 
-// SetQuota limits the payload bytes of each namespace. With 0 the limit is the store's free space, if the store is Spacious. A
-// negative value means no limit. The quota is enforced while Watch runs.
+// SetQuota limits the payload bytes of each namespace, while Watch runs. A negative value means no limit. Zero uses the store's free space
+// as the limit, if the store can report it (see Spacious).
 func (r *Checkroom) SetQuota(bytes int64) {
 	u := &r.usage
 	u.mu.Lock()
@@ -96,7 +97,8 @@ func (r *Checkroom) Room(namespace string, length int64) error {
 	return nil
 }
 
-// RoomForAnswers returns a QuotaError once half of the quota is used, so that flow results leave space for incoming events.
+// RoomForAnswers returns a QuotaError if the namespace may store no more flow results. The limit is half of the quota, to leave space for
+// incoming events.
 func (r *Checkroom) RoomForAnswers(namespace string) error {
 	u := &r.usage
 	u.mu.Lock()
@@ -131,8 +133,8 @@ func (r *Checkroom) Exceeded() (all []*QuotaError) {
 	return all
 }
 
-// Watch tracks each namespace's usage until ctx ends. If Watch is already running, it returns immediately. The callback reports
-// whether there is only one namespace, which may then use all the space. The callback must be safe for concurrent use.
+// Watch measures each namespace's storage use until ctx ends, so that quotas can be enforced. A second concurrent call returns at once.
+// The alone callback reports whether there is only one namespace, which may then fill the store. It must be safe for concurrent use.
 func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	u := &r.usage
 	u.mu.Lock()
@@ -225,8 +227,8 @@ func addUp(ctx context.Context, s Store) (map[string]int64, error) {
 	return uses, nil
 }
 
-// reuseListing reports whether the last listing is still usable, and if so applies the new limit. Otherwise the caller lists the
-// store again. The new listing may miss concurrent puts, but they set u.changed, which triggers another listing.
+// reuseListing avoids listing the store again: if the cached usage is still valid, it applies the new limit and returns true. It clears
+// u.changed first, so that a put that the next listing misses triggers another listing.
 func (u *usage) reuseListing(limit, free int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -25,7 +25,7 @@ func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 		trailer, err = readTrailer(ctx, s, &c)
 	}
 	if err == nil {
-		// Take the payload's hash from the end of the verified trailer, because a claim parsed from a link has no SHA256.
+		// A claim parsed from a download link lacks the payload's SHA256. Take the hash from the end of the verified trailer.
 		whole := [sha256.Size]byte(trailer[len(trailer)-sha256.Size:])
 		if c.SHA256 != whole && c.SHA256 != [sha256.Size]byte{} {
 			err = fmt.Errorf("%w: SHA-256 differs", ErrCorrupt)

@@ -86,7 +86,8 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// last reads the withheld bytes into s.rest and verifies the payload, once. It returns io.EOF when s.rest is used up.
+// last handles the end of the payload, which is held back until the whole payload is verified. The first call verifies, and puts the final
+// bytes in s.rest. Once they have been read, last returns io.EOF.
 func (s *stream) last() error {
 	if !s.done {
 		if s.err = s.finish(); s.err != nil {

@@ -8,11 +8,9 @@ import (
 	"time"
 )
 
-// Carry returns a claim to the same object, for use in a record of the given channel. It renews the payload if less than half of
-// the payload's TTL remains. Call Carry before every publish of a record with a claim, even to the same channel. Do not ack the
-// original record until that publish is durable.
-//
-// Channels in different namespaces do not share objects. Carry then returns ErrOwner, and the payload must be stored again.
+// Carry prepares a claim for publishing to the channel named by owner, and renews the payload if less than half of its TTL is left. Call
+// it before every publish of a claim, even to the same channel. Ack the original record only once that publish is durable. If the channel
+// is in another namespace, Carry returns ErrOwner, and the caller must store the payload again.
 func (r *Checkroom) Carry(ctx context.Context, c Claim, owner string) (Claim, error) {
 	c, err := r.carry(ctx, c, owner)
 	if err != nil {
@@ -61,10 +59,9 @@ func (r *Checkroom) putMarker(ctx context.Context, c *Claim, folder string, unti
 	return s.Put(ctx, k.marker(folder, until), strings.NewReader(""))
 }
 
-// Discard deletes a payload before it expires, and reports whether it did. It keeps a payload to which a link may still be valid.
-// Use it only if nothing else can refer to the payload: the data itself was delivered to the log's only consumer group, and the
-// claim was neither copied to another record nor dead-lettered. Call Discard after acking the record, so that a crash in between
-// only leaves an object to be swept.
+// Discard deletes a payload early, and reports whether it did. The payload is kept if a download link may still be valid. The caller must
+// be its last user: the log has one consumer group, which received the data itself, and no other record or dead letter has the claim. Ack
+// the record first, so that a crash cannot leave a record without its payload.
 func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	done, err := r.discard(ctx, &c)
 	if err != nil {
@@ -130,7 +127,7 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 // over reports whether t has passed on the clocks of all processes, allowing for a clock skew of r.slack.
 func (r *Checkroom) over(t time.Time) bool { return r.now().After(t.Add(r.slack)) }
 
-// recent is the set of marker objects that Link wrote recently, so that it need not write them again. It is cleared when full.
+// recent remembers the markers that Link wrote to keep payloads alive, so that Link does not write them twice. It is cleared when full.
 type recent struct {
 	mu      sync.Mutex
 	markers map[string]struct{}

@@ -26,8 +26,8 @@ func (p *Payload) reader() io.Reader {
 	return io.MultiReader(bytes.NewReader(p.Head), rest)
 }
 
-// compare reports whether src equals the payload of p.Same. If not, it returns a reader of src's
-// whole content.
+// compare reports whether src duplicates the stored payload p.Same. Comparing consumes src, so after a mismatch use rest, which starts
+// again at the first byte.
 func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (same bool, rest *resumed, err error) {
 	c := p.Same
 	if !r.comparable(p) {
@@ -68,7 +68,7 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 }
 
-// comparable reports whether p.Same could be reused for p. Length, content type and namespace must match.
+// comparable reports whether p might duplicate the stored payload p.Same, judging by metadata alone.
 func (r *Checkroom) comparable(p *Payload) bool {
 	c := p.Same
 	return c.validate() == nil && c.Store == r.storage.Load().current && c.ContentType == p.ContentType &&
@@ -85,7 +85,7 @@ func (r *Checkroom) reuse(ctx context.Context, p *Payload) (Claim, error) {
 	return c, nil
 }
 
-// resumed yields a payload from its beginning after a comparison has already consumed part of it.
+// resumed reads a payload from its first byte, including the bytes that the check for a duplicate has already consumed.
 type resumed struct {
 	io.Reader
 	closer func() error

@@ -1,14 +1,14 @@
 package claimcheck
 
-// Each namespace has two limits: its quota applies only to incoming events, and its share of the store to all its payloads. The
-// share is three quarters of the space that other namespaces do not use. Beyond its share, the store is full for this namespace
-// only. Notes (small named objects) are exempt, because runs need them in order to finish.
+// Two limits keep one namespace from filling the store. The quota refuses only incoming events. The share refuses any payload, and is
+// three quarters of the space that other namespaces leave. Notes (small named objects) may exceed the share, because runs need them to
+// finish.
 
-// shareLeft returns how many more bytes a namespace may store, and how many it uses. The result is meaningless if no limit applies
-// (u.alone is nil). The caller must hold u.mu.
+// shareLeft returns how many more bytes a namespace may store, and how many it uses. Ignore the result if u.alone is nil, which means that
+// limits are off. The caller must hold u.mu.
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	// While half of the store is free, usage per namespace is not measured. Count only the bytes added since the last check.
+	// The namespace's total is unknown, because it is measured only once the store is half full. Use the bytes added since the last check.
 	if u.uses == nil {
 		held = max(0, u.added[namespace])
 	}
@@ -41,7 +41,7 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add charges n bytes to the namespace. It returns a QuotaError if the rest of the payload ("following" bytes) would then not fit.
+// add counts n more bytes of an upload against the namespace. It returns a QuotaError if the bytes still to come (following) will not fit.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

@@ -44,8 +44,8 @@ type Chunked interface {
 
 // Buffering is a Store whose Put buffers data. It reports how much, so that callers can budget their memory.
 type Buffering interface {
-	// PutMemory returns the most memory that a Put of length bytes needs for itself, without shared
-	// buffers. length is negative if it is not known.
+	// PutMemory returns the peak memory of one Put of length bytes, not counting buffers shared with other Puts. A negative length means
+	// that the size is unknown.
 	PutMemory(length int64) int64
 }
 

@@ -87,8 +87,8 @@ func (w *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// To bound memory, split the expired payloads by name hash into parts of about sweepBatch, and sweep one part at a time.
-	// Paging would not work, because listings are unordered and some expired payloads are kept.
+	// Sweep about sweepBatch payloads at a time, to bound memory. A hash of the name picks each payload's batch. Paging would not work,
+	// because listings are unordered and some expired payloads stay in them.
 	parts := uint64(n+sweepBatch-1) / sweepBatch
 	for part := range parts {
 		if err := w.part(ctx, part, parts); err != nil {
@@ -98,8 +98,8 @@ func (w *sweep) run(ctx context.Context) error {
 	return errors.Join(w.markers(ctx), w.unknown)
 }
 
-// over reports whether an object with the given expiry time may be deleted. That time must have passed, and all unacked records
-// of the namespace must have been stored after that time.
+// over reports whether an object that expires at until may be deleted. An expired object is kept while its namespace has an unacked record
+// from before the expiry, because that record may still need the object.
 func (w *sweep) over(ctx context.Context, namespace string, until time.Time) bool {
 	if !w.r.over(until) {
 		return false
@@ -116,7 +116,8 @@ func (w *sweep) over(ctx context.Context, namespace string, until time.Time) boo
 	return oldest.IsZero() || oldest.After(until.Add(w.r.slack))
 }
 
-// survey counts the payloads whose names say they have expired. It also deletes abandoned puts and expired notes.
+// survey counts the payloads that are past their original expiry, which is part of their name. It also deletes abandoned uploads and
+// expired notes.
 func (w *sweep) survey(ctx context.Context) (n int, err error) {
 	for o, err := range w.s.List(ctx, "") {
 		if err != nil {
@@ -158,8 +159,8 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// Skip payloads that an unacked record may refer to. This check must come before the renewals are read: a publisher renews before
-		// it acks, so in this order the sweep sees either the unacked record or the renewal.
+		// Skip payloads that an unacked record may still need. Check this before reading the renewals. If we read them first, a publisher
+		// could renew and ack in between, and we would delete a payload that is in use.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}
@@ -175,7 +176,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 	return w.delete(ctx, candidates)
 }
 
-// extend postpones each candidate's expiry to that of its latest renewal or link marker in folder.
+// extend pushes back the expiry of the candidates that were renewed or linked to. The marker objects in folder give the new times.
 func (w *sweep) extend(ctx context.Context, folder string, candidates map[key]candidate) error {
 	for o, err := range w.s.List(ctx, folder) {
 		if err != nil {
@@ -206,8 +207,8 @@ func (w *sweep) delete(ctx context.Context, candidates map[key]candidate) error 
 	return nil
 }
 
-// markers deletes expired renewal and link markers. It keeps a marker while any unacked record is older than the marker's expiry,
-// because that record may still need the payload that the marker protects.
+// markers deletes expired markers, the small objects that extend a payload's life. A marker stays while an unacked record predates its
+// expiry, because that record may still need the payload.
 func (w *sweep) markers(ctx context.Context) error {
 	for _, folder := range []string{renewals, links} {
 		for o, err := range w.s.List(ctx, folder) {

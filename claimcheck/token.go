@@ -1,9 +1,9 @@
 package claimcheck
 
-// tokenVersion differs from linkVersion, so that a token cannot pass for a link, which is signed with the same key.
+// tokenVersion is a token's first byte. Tokens and download links share a signing key, so this byte must differ from linkVersion.
 const tokenVersion = 't'
 
-// Token signs text with the key for links, and encodes it for use in a URL path. The text is not encrypted.
+// Token returns text in a signed form that fits in a URL path. It uses the same key as download links. The text is not encrypted.
 func (r *Checkroom) Token(text string) string {
 	return urlText.EncodeToString(r.keys.sign(forLink, append([]byte{tokenVersion}, text...)))
 }

@@ -17,8 +17,8 @@ import (
 //	sender --> hash --> cache or spool --> Store.Put
 //	                          '----------> Checkroom.Open, Upload.Open
 
-// Upload is a payload that has been received completely but is still being stored. Its claim must not leave the process before
-// Wait has returned nil.
+// Upload is a fully received payload that is still being written to the store. Do not pass its claim to another process until Wait returns
+// nil, since the object may not exist yet.
 type Upload struct {
 	checkroom *Checkroom
 	claim     Claim
@@ -31,11 +31,9 @@ type Upload struct {
 // uploadShare limits uploads to half of the disk spool, so that slow senders cannot starve the spool's other users.
 const uploadShare = 2
 
-// Begin is like Store, but may return as soon as the payload has been read. In that case it returns a non-nil Upload, on which
-// the caller must call End and Release. p.Same is ignored.
-//
-// After a put has failed, Begin blocks like Store until some put succeeds again. Without this, each retry by a sender would start
-// processing an event that is then refused because its payload cannot be stored.
+// Begin is like Store, but may finish storing in the background. It then returns an Upload, on which the caller must call End and Release.
+// Payload.Same is ignored. While the store is failing, Begin waits like Store. This avoids starting work, on each of a sender's retries,
+// on an event that will be refused.
 func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
 	u := &Upload{checkroom: r, done: make(chan struct{})}
@@ -174,7 +172,7 @@ func (s spooled) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// hashed pairs the local copy of an object with the hash that its payloadReader computed.
+// hashed is a reader that also offers its data's hash, so that the store need not compute the hash again.
 type hashed struct {
 	io.Reader
 	Hashed

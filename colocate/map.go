@@ -21,9 +21,8 @@ type Map struct {
 type Service struct {
 	// Name is "namespace/name".
 	Name string
-	// Hosts lists the host:port values that refer to the Service in subscriber URLs, with port 80 omitted. A host that two
-	// Services list is ignored. An entry HOST/STEP matches URLs whose path begins with STEP; the step is called with the rest of
-	// the path.
+	// Hosts lists how subscriber URLs name this Service, as host:port (no port for 80). A host that two Services list is ignored. An entry
+	// may add a step's name: "host/resize" matches host/resize/small, and calls the step with the path /small.
 	Hosts []string
 }
 
@@ -44,11 +43,11 @@ type Pod struct {
 	// not positive.
 	Zone   string
 	Weight int
-	// OnDemand marks a workload that any request would start, such as a Knative Service. The handshake is then delayed until
-	// there is a chain to run. Such a Pod stands for all pods behind the URL, which all report the same UID.
+	// OnDemand marks a workload that scales to zero, such as a Knative Service. A handshake would wake it, so none is made until there is
+	// a chain to run. This one Pod represents all pods behind the URL, which report the same UID.
 	OnDemand bool
-	// StandIn marks an OnDemand workload that runs copies of steps, so that the steps' own Services can stay scaled to zero. It is used
-	// even for a single step, and events wait for its first handshake.
+	// StandIn marks an OnDemand workload that runs copies of steps, so that the originals can stay scaled to zero. To avoid waking the
+	// originals, events use it even for a single step, and wait for its first handshake.
 	StandIn bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16
@@ -119,8 +118,8 @@ func hostOf(u *url.URL) string {
 	return host
 }
 
-// withTLS returns the name under which a Service's https addresses are indexed. Only pods with a Certificate are indexed under
-// it, so events for an https step never reach a sidecar unencrypted.
+// withTLS returns the index key for a Service's https addresses. Only pods whose sidecar has a certificate are listed under that key, so
+// an https step's events are never sent in plain text.
 func withTLS(service string) string { return service + " (https)" }
 
 // within splits a path whose first segment names a step: "/resize/small" becomes step "resize" and path "/small".

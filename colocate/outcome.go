@@ -16,7 +16,8 @@ import (
 
 // This file turns a sidecar's answer into the engine's PodResult.
 
-// before is the egress.Request.Before hook. It parses the outcome header, and returns how many body bytes precede the final event.
+// before parses the sidecar's outcome header, as the egress.Request.Before hook. The body may start with a copy of the last step's input,
+// and before returns that copy's length.
 func (a *attempt) before(fields []string) int {
 	a.parsed, a.wrong = true, nil
 	if fields[0] == "" {
@@ -72,7 +73,8 @@ func (a *attempt) ordered() bool {
 	return len(o.Order) == want && o.Order[0] == 0 && int(slices.Max(o.Order)) < a.n
 }
 
-// order returns the steps that ran, plus the next one if the chain stopped early. It returns nil if the order is fixed.
+// order returns the route that the sidecar chose: the steps that ran, then the step where it stopped early, if any. It is nil for a chain
+// with a fixed order.
 func (a *attempt) order() []*channel.Subscription {
 	if !a.plan.chooses {
 		return nil
@@ -90,8 +92,7 @@ func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.P
 	case ctx.Err() != nil:
 		a.choice.Done(balance.Outcome{})
 	case errors.Is(got.Err, egress.ErrPayload), errors.Is(got.Err, event.ErrPayloadUnavailable):
-		// A payload could not be read or stored, so do not count a failure against the pod. The empty result makes the engine
-		// call the step directly.
+		// Reading or storing the payload failed, which is not the pod's fault. The empty result makes the engine call the step directly.
 		a.choice.Done(balance.Outcome{})
 		return channel.PodResult{}, true
 	case errors.Is(got.Err, egress.ErrDial):
@@ -130,7 +131,7 @@ func (a *attempt) done(r balance.Result, got *egress.Result) {
 	}
 }
 
-// result returns the outcome for the engine. The second result is false if nothing was run.
+// result converts the sidecar's response to a PodResult for the engine. It returns false if no step was run.
 func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	o := &a.outcome
 	res := channel.PodResult{Pod: a.pod.ID, PodName: a.pod.Name, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
@@ -182,7 +183,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent fills in a missing res.Event with the request's event, which the sidecar does not send back.
+// withRequestEvent defaults res.Event to the event that we sent. The sidecar never sends that event back.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
@@ -190,9 +191,8 @@ func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	return res
 }
 
-// tryAnotherPod reports whether another pod should run the step at which the chain stopped. That is always so if the step was not
-// listening. If the step exited and may have seen the event, only one other pod is tried, so that an event that crashes its step
-// does not crash it in every pod.
+// tryAnotherPod reports whether to retry the stopped step in another pod. A step that was not listening is always retried. A step that
+// exited during the call is retried only once, because the event may crash it in every pod.
 func (a *attempt) tryAnotherPod() bool {
 	switch o := &a.outcome; {
 	case o.Away():
@@ -204,8 +204,8 @@ func (a *attempt) tryAnotherPod() bool {
 	return true
 }
 
-// onlyAnswerUnusable reports whether the last step returned 2xx with an invalid response that nobody needs. That is a success,
-// although older sidecars report it as a failure.
+// onlyAnswerUnusable detects a success that older sidecars report as a failure: the last step returned 2xx with an invalid body, but
+// nobody needs that body.
 func (a *attempt) onlyAnswerUnusable() bool {
 	o := &a.outcome
 	return o.Reason == wire.Status && o.Seen.Status >= 200 && o.Seen.Status <= 299 && !a.plan.chooses && !a.run.WantsAnswer &&

@@ -40,12 +40,12 @@ type call struct {
 	key     wire.KeyStep
 }
 
-// run is a group of steps that can run in one pod, plus the pods that host the whole group. The group is normally a prefix of the
-// chain. If responses select the next step, the group is the first step plus any possible successors that the pod hosts.
+// run lists steps that can run together in one pod, and the pods that have them all. Normally they are the chain's first few steps. If
+// each answer decides the next step, they are the first step and the pod's steps that might follow it.
 type run struct {
 	calls []call
 	set   *set
-	// holders[i] is the set of pods that can take over if a sidecar stops the chain before calls[i].
+	// holders[i] is the set of pods that can continue the chain at calls[i], if the first pod stops there.
 	holders   []*set
 	keys      []string // keys[n-1] finds the cached, signed routing slip of the first n calls
 	httpLinks bool     // whether a step needs wire.Handshake.HTTPLinks
@@ -79,7 +79,7 @@ func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
 	return l
 }
 
-// findRuns fills l.runs with the distinct groups of the chain's steps that the pods host.
+// findRuns works out which of the chain's steps each pod can run together. Pods with the same steps share one entry in l.runs.
 func (l *plan) findRuns(x *index) {
 	known := map[string]bool{}
 	for _, d := range x.holders[l.calls[0].service] {
@@ -127,7 +127,8 @@ func servicesOf(calls []call) []string {
 	return services
 }
 
-// resolve fills l.calls by matching the chain's steps and Followers to Services. It stops at the first step without a match.
+// resolve fills l.calls by finding each step's Service, up to the first step that has none. If all have one, it adds the possible next
+// steps (c.Followers) that have one too.
 func (l *plan) resolve(x *index, c *channel.Chain) {
 	for _, s := range c.Steps {
 		resolved, ok := l.call(x, c.StepOf(s))
@@ -180,8 +181,8 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip builds the routing slip for the given calls in pod d. Embedding the steps' tokens is safe, because they stay valid for as
-// long as the slip is cached.
+// slip builds the routing slip that tells pod d's sidecar which calls to make. The slip includes the steps' bearer tokens, which do not
+// expire while it is cached.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -229,8 +230,8 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns the longest total time that the given calls can take. It assumes that no call starts once the chain has run for the
-// duration "budget".
+// timeoutOf returns how long the calls can take in the worst case. No call starts after budget has passed, so only one call can overrun
+// it.
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {
@@ -248,7 +249,7 @@ const (
 	tryAgain  = 64
 )
 
-// leavesPod reports whether to bypass the sidecar, because the first step's recent answers all went to steps outside the pod.
+// leavesPod reports whether to call the first step directly. The sidecar saves nothing if recent events all left the pod after that step.
 func (l *plan) leavesPod() bool {
 	return l.chooses && l.standIn == nil && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
@@ -264,7 +265,7 @@ func (l *plan) learn(ran int) {
 	}
 }
 
-// fit caps n at the number of steps that fit into a routing slip, if a slip has ever been too large.
+// fit limits n to the number of steps that fit in a routing slip. That limit is unknown until a slip has turned out too large.
 func (l *plan) fit(n int) int {
 	if maxSteps := int(l.maxSteps.Load()); maxSteps > 0 {
 		return min(n, maxSteps)

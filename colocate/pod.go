@@ -49,7 +49,7 @@ type pod struct {
 	proxied     atomic.Bool               // whether the last successful handshake went through an HTTP proxy
 	heard       atomic.Pointer[time.Time] // time of the last successful handshake
 	askedAgain  atomic.Int64              // time of the last askAgain, in Unix ns
-	// asked is closed, by calling endAsking, once the first handshake has ended or the pod has been removed from the Map.
+	// asked is closed when the first handshake ends, or the pod leaves the Map. Call endAsking to close it.
 	asked     chan struct{}
 	endAsking func()
 }
@@ -130,8 +130,8 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 	}
 }
 
-// askInTurn makes one handshake, within the concurrency limit. A pod with StandIn set is exempt: its handshake waits for a cold start, and
-// would block the handshakes of other pods meanwhile.
+// askInTurn makes one handshake, and limits how many run at once. StandIn pods skip the limit, because their handshake waits for a cold
+// start and would hold up other pods.
 func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, error) {
 	if p.StandIn {
 		return h.ask(ctx, p, onDemand)

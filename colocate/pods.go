@@ -31,7 +31,8 @@ type Config struct {
 	Token func(ctx context.Context, identity, audience string) (string, error)
 	// Balance says how replicas are chosen, see balance.Config.
 	Balance balance.Config
-	// Balancer, if set, replaces Balance, so that chains and other calls count towards the same load of a pod.
+	// Balancer is an optional shared balancer, so that a pod's load includes both chains and other calls. If it is set, Balance is
+	// ignored.
 	Balancer *balance.Balancer
 	Logger   *slog.Logger
 }
@@ -196,8 +197,8 @@ func (p *pod) stop() {
 	}
 }
 
-// wakeOnDemand starts handshakes with the OnDemand pods that could run l's steps. It skips a pod that hosts only one of the steps, because
-// a single step is called directly. A pod with StandIn set is never skipped.
+// wakeOnDemand wakes the scaled-to-zero pods that could run l's steps, by starting their handshakes. A pod that hosts only one step is
+// left asleep, because that step is called directly. StandIn pods are used even for one step.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
 		if len(l.in(d)) < 2 && !d.StandIn {
@@ -248,8 +249,8 @@ func (p *Pods) startHandshake(d *pod) {
 	})
 }
 
-// askAgain repeats the handshake with a sidecar that an event had to bypass. The sidecar may since have restarted with other
-// flags, and no failed request would reveal that.
+// askAgain refreshes what we know about a sidecar that lacked something an event needed. The sidecar may have restarted with other flags
+// since, which only a new handshake would reveal.
 func (p *Pods) askAgain(d *pod, was *wire.Handshake) {
 	last, now := d.askedAgain.Load(), time.Now().UnixNano()
 	if now-last < int64(askAgainAfter) || !d.askedAgain.CompareAndSwap(last, now) {

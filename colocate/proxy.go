@@ -19,8 +19,8 @@ var errSilent = errors.New("no sign of life: the sidecar answers no handshake")
 // must add Date (RFC 9110, 6.6.1).
 func viaProxy(h http.Header) bool { return h.Get("Date") != "" || h.Get("Server") != "" }
 
-// whileAlive returns a context that is cancelled when the pod's sidecar has answered no handshake for p.quiet. stop cancels the
-// context and waits for the polling to end. Polling starts after a delay, so a short chain costs no goroutine.
+// whileAlive detects a dead sidecar by polling it with handshakes. The returned context is cancelled after p.quiet without an answer. Call
+// stop to cancel the context and wait for polling to end. Polling starts late, so a short chain needs no goroutine.
 func (p *Pods) whileAlive(ctx context.Context, d *pod) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	every, asked := p.quiet/3, make(chan struct{})

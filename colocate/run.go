@@ -19,8 +19,8 @@ const (
 	defaultQuiet = 30 * time.Second
 	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// maxTries limits how many pods Run tries in a row; a freed slot resets the count. defaultMaxWait limits how long Run waits
-	// for a free slot. When either limit is reached, the steps are called directly.
+	// Run gives up on sidecars and lets the steps be called directly after maxTries pods in a row, or after waiting defaultMaxWait for a
+	// free slot. The count of tries restarts when a slot is freed.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
@@ -163,7 +163,8 @@ func (a *attempt) choose() bool {
 	return false
 }
 
-// take selects the steps in r. It decides how many are listed in the routing slip (a.n), and how many may run (a.maxSteps).
+// take makes r the steps of this attempt. The routing slip will list a.n of them, and at most a.maxSteps may run. The two differ only if
+// the sidecar chooses the route.
 func (a *attempt) take(r *run) {
 	a.steps, a.n = r, len(r.calls)
 	if !a.plan.chooses {
@@ -237,7 +238,8 @@ func (a *attempt) send(ctx context.Context) egress.Result {
 	a.request.Quiet = a.pods.quiet
 	switch {
 	case a.pod.OnDemand:
-		// Do not expect heartbeats, because Knative Serving forwards only the first. Serving itself answers if the pod is gone.
+		// Knative Serving drops all heartbeats after the first, so allow silence until the timeout. If the pod dies, Serving responds in
+		// its place.
 		a.request.Quiet = timeout
 	case a.pod.proxied.Load():
 		a.request.Quiet = timeout

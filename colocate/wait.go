@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// A pod that answers "busy" is paused for a while. A Run call waits in a queue if all the pods that it could use are paused. When
-// one of this process's chains ends in a pod, the first waiter that can use the pod is woken. Other processes' chains end
-// unnoticed, so a waiter also retries when a pause expires.
+// A pod that answers "busy" is skipped for a while. If that leaves no pod, Run waits in a queue. When a chain from this process ends, it
+// wakes the first waiter that can use its pod. We cannot see other processes' chains end, so waiters also retry on a timer.
 
 // pollInterval is how long to wait before retrying a busy pod if the balancer has no backoff pending for it.
 const pollInterval = 20 * time.Millisecond
@@ -48,8 +47,8 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait blocks until a busy pod may have a free slot, and reports whether to try again. If a pod has already handed the event
-// back, wait returns false at once, because writing the event to the log is faster than waiting.
+// wait blocks until a busy pod may have a free slot, and reports whether to try again. An event that a pod returned in mid-chain does not
+// wait, because writing it to the log is faster.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
@@ -92,8 +91,8 @@ func (a *attempt) nextFree() (soonest time.Duration) {
 	return soonest
 }
 
-// enqueue adds the attempt to the queue, at the front if it has waited before. If a slot has become free since the last try,
-// enqueue returns false instead, because the wake-up for that slot would never come.
+// enqueue queues the attempt to wait for a slot; one that has waited before goes first. It returns false without queueing if a slot was
+// freed since the last try, because the attempt has missed that wake-up.
 func (a *attempt) enqueue(full *pod, first bool) bool {
 	w := &a.pods.waiting
 	w.mu.Lock()
@@ -101,7 +100,7 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	// A finished chain offered us its slot, but a delayed "busy" response then made the balancer skip that pod. Retry it now.
+	// A slot in this pod was freed for us. The balancer skips the pod only because an outdated "busy" arrived late, so retry now.
 	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):

@@ -19,8 +19,8 @@ func Deliveries(subscription, channel *Delivery) *Delivery {
 	return &d
 }
 
-// Silent reports whether d is nil or sets no retry, timeout or dead letter option. Knative does not pass such a spec on to the
-// channel. Format does not count, because Knative never passes it on. Nor does BackoffMax, which has no effect on its own.
+// Silent reports whether Knative treats d as empty, and so does not pass it on to the channel. Two fields make no difference: Knative
+// never passes Format on, and BackoffMax has no effect alone.
 func (d *Delivery) Silent() bool {
 	return d == nil || d.DeadLetterSink == nil && d.Retry == nil && d.Timeout == nil &&
 		d.BackoffPolicy == "" && d.BackoffDelay == nil && d.RetryAfterMax == nil

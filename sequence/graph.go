@@ -18,10 +18,8 @@ type Graph struct {
 	next map[string]string
 }
 
-// NewGraph links each given Subscription to its successor, which is the only Subscription of its reply channel. There is no
-// successor if that channel has no Subscription, or several.
-//
-// The callback, if not nil, is called once for each channel with exactly one Subscription, and returns false to prevent the link.
+// NewGraph works out which Subscription follows which. B follows A if A replies to a channel whose only Subscription is B. The optional
+// callback can veto links: it is called once for each channel with a single Subscription, and returns false to prevent the link.
 func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	only := make(map[string]string, len(hops)) // channel -> its only subscription, or "" if it has several
 	for _, h := range hops {

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// MaxPlaces is the highest possible limit on concurrent calls to a server, and so the largest value that ParsePlaces accepts.
+// MaxPlaces is the largest concurrency limit that a Service may set; see ParsePlaces.
 const MaxPlaces = notation.MaxInFlight
 
 // ParsePlaces parses a Service's limit on concurrent calls.

@@ -27,8 +27,8 @@ const ColocateAnnotation = "sidestep.dev/colocate"
 // RouteLabel is set by Knative Serving on the Kubernetes Service that provides a Knative Service's address.
 const RouteLabel = "serving.knative.dev/route"
 
-// FlowName takes a channel's "namespace/name". It returns the name of the Sequence or Parallel that starts with that channel, or
-// else the channel's own name.
+// FlowName returns the flow's name if channel ("namespace/name") is the first channel of a Sequence or Parallel. For any other channel, it
+// returns the channel's name.
 func FlowName(channel string) string {
 	name := channel[strings.IndexByte(channel, '/')+1:]
 	return strings.TrimSuffix(strings.TrimSuffix(name, sequenceInfix+"0"), parallelInfix)

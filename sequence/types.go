@@ -112,7 +112,8 @@ type ChannelSpec struct {
 	Deduplicate time.Duration
 	// History configures the recording of the runs that begin in the channel.
 	History History
-	// Answers says whether callers and outer flows get the answers to the channel's events. nil: the configured default.
+	// Answers says whether a sender, or a calling flow, can get the result of an event that it posts here. If it is nil, the configured
+	// default applies.
 	Answers *bool
 	// AwaitFlows makes a flow wait for the result of a step that is itself a flow or channel. If false, the outer flow ends at
 	// that step.

@@ -70,7 +70,7 @@ func plain(address string) bool {
 	return true
 }
 
-// A path segment counts as a name only within these limits: letters per word, and digits in total.
+// A URL path segment with a longer word, or more digits in total, is treated as a possible secret.
 const (
 	longestWord = 16
 	maxDigits   = 3

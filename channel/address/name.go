@@ -9,9 +9,9 @@ import (
 // maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
 const maxCapitals = 4
 
-// Name suggests two names for a step: its abbreviated address, and the URL path alone ("" if the path makes a poor name). Both names hide
-// possible secrets as Display does, except that camel-case words stay visible. The bool reports whether the host is this machine. In that
-// case the abbreviated address shows the port instead of a host name.
+// Name derives two display names from a step's URL. The first is the abbreviated URL. The second is the path alone, or "" if that makes a
+// poor name. Both mask possible secrets as Display does, but keep camel-case words. For a URL on localhost, local is true and the first
+// name shows the port instead of the host.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

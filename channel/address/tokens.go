@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// apiWord matches a version, camel-case words, or a number too short to be a one-time code. Each capitalized word must have a
-// vowel near its start, which rules out most random strings.
+// apiWord matches URL words that are unlikely to be secrets: versions, camel-case words, and numbers too short for a one-time code. To
+// rule out most random strings, a capitalized word needs a vowel near its start.
 var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
 	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
 
 // serialNumber matches "ORD-2026-0001" and "inv_00012345.pdf". A year or leading zeros show that the digits are not random.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
-// IsAPIName reports whether a path segment looks harmless, like "1042", "v1beta" or "chat.postMessage", rather than secret. It is less
-// strict than Display: with such segments masked, all calls of a workflow task would look the same.
+// IsAPIName reports whether a URL path segment is safe to show, like "1042", "v1beta" or "chat.postMessage". It allows more than Display
+// does, so that users can tell a workflow task's calls apart.
 func IsAPIName(segment string) bool {
 	const longest, maxDigits = 64, 6
 	digits := 0
@@ -30,7 +30,7 @@ func IsAPIName(segment string) bool {
 	return true
 }
 
-// Tokens are the parts of a URL that may be secret and are long enough to be recognised if a server echoes them.
+// Tokens are the possibly secret parts of a URL, to be masked if a server echoes them. Parts too short to recognize reliably are left out.
 type Tokens []string
 
 // TokensOf returns the tokens in the path and query of an address, in both escaped and unescaped form.

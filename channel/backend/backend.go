@@ -81,9 +81,9 @@ type Log struct {
 	// Ordered makes the log deliver records with the same Record.Key in log order, to one member of a group at a time. If that
 	// member dies, its unacked records are redelivered first, in order. The setting is fixed when the log is created.
 	Ordered bool
-	// Replicas is the number of copies of each record. Retention is the age at which a record is deleted, acked or not (see also
-	// Forever). For both, zero selects the backend's default, and other values apply only if the broker can set them per log. The
-	// log's partitions and side logs use the same values.
+	// Replicas is the number of copies of each record. Retention is the age at which a record is deleted, even if unacked (see Forever).
+	// Both also apply to the log's partitions and side logs. Zero means the backend's default. Brokers without per-log settings ignore
+	// both.
 	Replicas  int
 	Retention time.Duration
 	// Quiet hints that the log will get few records or none. The backend may defer creating it until the first record.
@@ -207,30 +207,27 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest registers a callback that runs once, when a record or an error may be ready. Rest returns true if it registered the callback,
-	// which implies that Receive would block now. If Rest returns false, the callback never runs, and Receive may or may not block.
-	// Calling Rest again replaces the callback.
-	//
-	// The callback may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
+	// Rest asks for one call of wake() when a record or an error may be ready, replacing any earlier callback. True means that Receive
+	// would block now, and the callback is registered. False means that it will never run: call Receive, which may block. The callback may
+	// run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
 }
 
-// Leader is a Subscription to an Ordered log that knows whether it leads its group. The leader is the one consumer that receives
-// all records, and it also handles the events that wait in side logs. The interface is optional: without it, a waiting event with
-// a key stays unacked and counts against Options.Window.
+// Leader is an optional interface for subscriptions to an Ordered log. It tells a consumer whether it is the group's leader, which
+// receives all records and also reads the side logs. Without this interface, an event with an ordering key cannot wait in a side log. It
+// stays unacked and counts against Options.Window.
 type Leader interface {
 	Subscription
-	// Term identifies this member's current period as leader, and is 0 if it is not the leader. An empty log has a leader too.
-	// The term changes to a never-used number whenever other members may have received records in between. Term must not wait for
-	// the broker. known is false if the subscription wraps another subscription that does not implement Leader.
-	//
-	// A member that still holds records when its term ends may block the next leader. It must ack them or close its subscription.
+	// Term returns an ID for this consumer's current period as leader, or 0 if it is not the leader. Even an empty log has a leader.
+	// Whenever another consumer may have received records, Term switches to a never-used ID. Term must not wait for the broker. The bool
+	// is false for a wrapper around a subscription that is not a Leader. When a term ends, ack the remaining records or close the
+	// subscription, because unacked records may block the next leader.
 	Term() (term uint64, known bool)
 }
 
-// Giver is a Subscription that can forward a record to another consumer in its group. This lets a process start delivering an event while
-// the event is still being stored. If the broker then sends the record to another consumer, that consumer forwards it to the process that
-// is already at work. Without this optional interface, an event is stored before its delivery starts.
+// Giver is an optional Subscription interface for forwarding a record to another consumer in the group. It lets a process start delivering
+// an event before the broker has stored it. Whichever consumer later receives the stored record forwards it to that process. Without
+// Giver, delivery waits until the event is stored.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is

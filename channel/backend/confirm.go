@@ -4,13 +4,14 @@ import "context"
 
 type confirmKey struct{ sideLogsOnly bool }
 
-// ConfirmEmpty returns a context in which Lag guards against a stale replica before it reports a log as empty or missing. Use it
-// if a wrong answer would lose or reorder records. It can cost a write, plus a one-second delay if the log still stores acked records.
+// ConfirmEmpty returns a context that makes Lag double-check an "empty" or "not found" result, which may come from a stale replica. Use it
+// if a wrong result would lose or reorder records. The check can cost a write, plus one second if the log still stores acked records.
 func ConfirmEmpty(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{}, true)
 }
 
-// ConfirmEmptySideLogs is like ConfirmEmpty, but only for side logs. It is cheap enough to repeat while a group drains.
+// ConfirmEmptySideLogs is like ConfirmEmpty, but Lag double-checks only side logs. That is cheap enough for polling until a backlog is
+// empty.
 func ConfirmEmptySideLogs(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{sideLogsOnly: true}, true)
 }

@@ -45,8 +45,8 @@ func IsPartition(name string) bool {
 	return ok && n > 0
 }
 
-// PartitionOf returns which of n partitions r belongs in. On an ordered log, a key maps to the same partition in every process
-// and release. A republished record maps to the same partition as before, because deduplication works per partition.
+// PartitionOf picks one of n partitions for r. On an ordered log, a key gets the same partition in every process and release. A retried
+// publish also gets the same partition, so that the broker can deduplicate it.
 func PartitionOf(r *Record, ordered bool, n int) int {
 	by := r.Dedup
 	if ordered && r.Key != "" {

@@ -71,12 +71,12 @@ type Browser interface {
 	Browse(ctx context.Context, log string, after Position, show func(*Delivery) bool) error
 }
 
-// GroupBrowser is a Browser that can also read a channel's main log. The interface is optional: without it, a run cannot be found
-// while its event waits in the main log.
+// GroupBrowser is a Browser that can read a channel's main log as well as side logs. It is optional, but without it, looking up a run
+// misses events that are queued in the main log.
 type GroupBrowser interface {
 	Browser
-	// BrowseGroup is like Browse, but for one group of any log or partition. If the log has other groups, or the group has other
-	// members, BrowseGroup may also show acked records that follow an unacked record.
+	// BrowseGroup is like Browse, but shows one group's unacked records in any log or partition. If the log has several consumers, it may
+	// also show records that were acked out of order.
 	BrowseGroup(ctx context.Context, log, group string, after Position, show func(*Delivery) bool) error
 }
 
@@ -94,9 +94,8 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog is the last part of the name of the side log that stores a workflow's call results. It starts with RetainedPrefix for
-// two reasons. Older releases ignore such logs. And such logs are exempt from the quota, so runs can finish even when the quota
-// is used up.
+// CallLog names the side log that stores a workflow's call results. Its prefix exempts it from the storage quota, so that runs can finish
+// when the quota is used up. The prefix also makes older releases ignore it.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
 // FlagPrefix starts the last part of a side log's name if the log is only a flag: it stays empty, and its existence means true.

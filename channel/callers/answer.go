@@ -65,7 +65,7 @@ type Store interface {
 	Answer(ctx context.Context, c flow.Caller) (Answer, error)
 	// Accept records that the caller's event was accepted.
 	Accept(ctx context.Context, c flow.Caller) error
-	// Accepted returns nil if Accept was called for c, and ErrUnknown otherwise. Once an answer exists, it may return either.
+	// Accepted returns nil if Accept was called for c, and ErrUnknown if not. The result is reliable only while c has no answer.
 	Accepted(ctx context.Context, c flow.Caller) error
 }
 

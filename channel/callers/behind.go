@@ -2,14 +2,14 @@ package callers
 
 import "time"
 
-// behindFor is how long dispatchers may need, after a payload store outage, to store their backlog of answers.
+// behindFor is how long after a payload store outage some answers may still be missing from the store, while dispatchers catch up.
 const behindFor = 30 * time.Second
 
 // MarkBehind records that some answers are not yet in the payload store because of a current or recent outage.
 func (s *Notes) MarkBehind() { s.behindAt.Store(new(time.Now())) }
 
-// StoreIsBehind reports whether the Store has had a recent outage. If so, an event may exist in spite of ErrUnknown: an event accepted
-// during the outage leaves no trace in the Store until its answer is written.
+// StoreIsBehind reports whether the Store recently had an outage, in which case ErrUnknown cannot be trusted. An event accepted during the
+// outage stays unknown until its answer is stored.
 func (c *Call) StoreIsBehind() bool {
 	notes, ok := c.of.store.(*Notes)
 	if !ok {

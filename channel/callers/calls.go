@@ -99,7 +99,7 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Let the request wait only if its namespace uses fewer slots than are still free, so that no namespace gets more than half.
+	// Keep one namespace from taking more than half of the slots for waiting requests: it must hold fewer than remain free.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)
@@ -261,8 +261,8 @@ func (c *Call) Accepted(ctx context.Context) {
 	c.noted = c.of.store.Accept(ctx, c.caller) == nil
 }
 
-// Leave stops waiting, so that a later answer is written to the Store. If Hand has just delivered an answer, Leave returns that
-// answer, because there may be no other copy.
+// Leave stops waiting for the answer, which then goes to the Store instead. If the answer has just arrived, Leave returns it, because it
+// may not be stored anywhere.
 func (c *Call) Leave() (Answer, bool) {
 	s := c.of
 	s.mu.Lock()

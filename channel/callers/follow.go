@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Follow is for a client that posted a duplicate event. Given the original event's caller and acceptance time, it makes c share
-// that caller's answer. It returns the Call to use from now on, which is c itself on error.
+// Follow makes a client that posted a duplicate event get the original event's answer. Pass the original's caller and acceptance time. Use
+// the returned Call from then on; on error it is c.
 func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time) (*Call, error) {
 	if first.ID == c.caller.ID {
 		return c, nil
@@ -27,8 +27,8 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// The original request may not have stored its "accepted" marker yet, so let this request store it too. Skip that if the event is
-	// older than NoteTTL: its answer may have expired, and a new marker would tell clients to keep waiting for it.
+	// Let this request store the "accepted" marker, in case the original request has not done so yet. But not for an old event: its answer
+	// may have expired, and the marker would make clients wait for it in vain.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }

@@ -23,7 +23,7 @@ func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
 		return nil, err
 	}
 	room := s.Codec.Claims.Room()
-	// Delete before overwriting, because only a deletion also removes the copies in previously used payload stores.
+	// Overwriting alone would leave copies of the answer in previously configured payload stores. Deleting removes those too.
 	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ type Notes struct {
 	behindAt atomic.Pointer[time.Time] // when the store was last known to lack answers because of an outage
 }
 
-// answerNote is the stored form of an Answer. The event is encoded like a record of the channel named by Log.
+// answerNote is the stored form of an Answer. Header and Data hold the reply event, encoded as it would be in the channel named by Log.
 type answerNote struct {
 	Failure *Failure    `json:"failure,omitempty"`
 	Log     string      `json:"log,omitempty"`
@@ -58,14 +58,13 @@ type Owed struct {
 // Lost returns how many answers could not be stored.
 func (s *Notes) Lost() uint64 { return s.lost.Load() }
 
-// Put stores an answer, retrying while the store is unavailable or full. Unless ctx has ended, an error means that the answer is
-// lost. The boolean is true for the first loss in an outage.
+// Put stores an answer, retrying while the store is unavailable or full. An error other than cancellation means that the answer is lost.
+// The bool is true if it is the first answer lost in this outage.
 func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	limited, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	err := s.put(limited, o)
-	// Retry while the store is unavailable, unless we have just given up on another answer. In a long outage, retrying every answer would
-	// stall the flows.
+	// Retry during a store outage. Once one answer has timed out, later answers fail fast, so that a long outage does not stall the flows.
 	for errors.Is(err, event.ErrPayloadUnavailable) && !s.failing() && sleep.For(limited, answerPause) {
 		err = s.put(limited, o)
 	}
@@ -80,7 +79,7 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	return first, err
 }
 
-// failing reports whether an answer was lost so recently that the outage may still be going on.
+// failing reports whether the payload store is probably still down, because we recently gave up on storing an answer.
 func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 
 func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < putTimeout }

@@ -50,9 +50,9 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads a response body that is not an event. It stops at the given limit, so that an endless body cannot block the
-// attempt. If filter is true, the target is a Knative broker filter, and the limit is maxFilterError. A negative length means
-// unknown. The result "end" is true if r was fully read, in which case the connection can be reused.
+// readStart reads up to limit bytes of a response that is not an event, so that an endless body cannot block us. It also reports whether
+// it reached the end, so that the connection can be reused. A negative length means unknown. Pass filter=true for a Knative broker filter,
+// whose limit is maxFilterError.
 func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		limit = maxFilterError
@@ -81,7 +81,7 @@ func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end
 // connection without reading the whole request. The status and the partial body are still used in that case.
 func resetAfterRefusal(status int, err error) bool { return status > 299 && socket.IsReset(err) }
 
-// readable returns a copy of the start of an error response's body, decompressed if the step used gzip unasked.
+// readable returns a copy of an error body, cut to the limit. It decompresses gzip, which some steps send although we did not ask for it.
 func readable(header []event.Attribute, body []byte, limit int) []byte {
 	if gunzip.Is(peek(header, "Content-Encoding")) {
 		if z, err := gzip.NewReader(bytes.NewReader(body)); err == nil {

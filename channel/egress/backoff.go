@@ -23,9 +23,9 @@ const (
 	jitter = 0.1
 )
 
-// Pause returns the delay after attempt n, counting from 1. As in Knative's own channels, it is delay*n for linear and
-// delay*2^(n-1) for exponential backoff. Up to 10% of jitter is added, so that events that failed together are not retried
-// together. retryAfter is the response's Retry-After, or 0. If the policy honors Retry-After, the longer delay wins.
+// Pause returns the backoff after attempt n, counting from 1: delay*n if linear, or delay*2^(n-1) if exponential, as in Knative. A longer
+// Retry-After wins if the policy honors that header; pass 0 for none. Up to 10% of jitter keeps events that failed together from retrying
+// together.
 func (p *Policy) Pause(n int, retryAfter time.Duration) time.Duration {
 	delay, most := p.Delay, time.Duration(maxPause)
 	switch {

@@ -16,7 +16,8 @@ var ErrReplyNotStored = errors.New("its answer cannot be stored")
 
 // replyBody is the body of a response, as takeBody returns it.
 type replyBody struct {
-	// data is the body if all of it is in memory. Otherwise reply holds the event, or is nil if the response is not an event.
+	// A body that is entirely in memory is returned in "data". A larger one is returned as the event "reply", which is nil if the body is
+	// not an event.
 	data   []byte
 	whole  bool
 	reply  *event.Event
@@ -50,8 +51,8 @@ func readBefore(r *Request, fields []string, body io.Reader) ([]byte, error) {
 	return b, nil
 }
 
-// takeBody reads, in one pass, the body of a response that may be a reply. A body up to the payload threshold is read into
-// memory. A larger one goes to Request.ReplyMemory, the next step or the payload store. length is negative if unknown.
+// takeBody reads a response body that may be a reply event. A small body stays in memory. A body above the payload threshold goes to
+// Request.ReplyMemory, the next step or the payload store. A negative length means unknown.
 func (c *Client) takeBody(
 	ctx context.Context, r *Request, times clock, header []event.Attribute, body io.Reader, length int64,
 ) (replyBody, error) {

@@ -36,8 +36,8 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane names the source of the call, such as a workflow task. A server's concurrency limit is divided among URL paths. Calls with the
-	// same Lane count as only a few paths, so that a task that calls many URLs cannot crowd out other tasks. See paths.go.
+	// Lane names who makes the call, such as a workflow task, for fairness. Each URL path gets a share of the server's concurrency limit.
+	// One Lane gets only a few shares, however many paths it calls, so it cannot crowd out other tasks. See paths.go.
 	Lane string
 	// Request supplies the options Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
 	Request
@@ -46,8 +46,8 @@ type Call struct {
 	// may block until memory is available; the wait does not count towards the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
-	// TakeAnswer, if set, may consume a response body of any size as a stream. If it does, Response.Body is empty. length is
-	// negative if unknown.
+	// TakeAnswer, if set, can stream a response body of any size. If it returns true, Response.Body stays empty. A negative length means
+	// unknown.
 	TakeAnswer func(status int, header map[string]string, body io.Reader, length int64) (taken bool, _ error)
 }
 
@@ -65,8 +65,8 @@ var (
 	ErrAnswerTooLarge = errors.New("the answer is too large")
 )
 
-// PlaceWait is how long a Call without a Queue waits for a slot at its server. It is short so that one slow server does not delay
-// the caller's requests to other servers.
+// PlaceWait is how long a Call waits by default while its server is at the concurrency limit. It is short so that one slow server does not
+// hold up calls to others. Call.Queue overrides it.
 const PlaceWait = time.Second
 
 // Call implements Caller.
@@ -203,7 +203,8 @@ func (r *Response) addField(name, value string) {
 // smallAnswer is the size of the largest body that is read without calling Call.Reserve.
 const smallAnswer = 64 << 10
 
-// readBody reads the response body. length is negative if unknown. reserve wraps Call.Reserve, and must pause the timeout.
+// readBody reads the response body; a negative length means unknown. It calls reserve() to wait for memory, and that function must pause
+// the timeout meanwhile.
 func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes int) error) (err error) {
 	if length > int64(x.MaxAnswer) {
 		return ErrAnswerTooLarge

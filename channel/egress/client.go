@@ -33,19 +33,20 @@ type Request struct {
 	IdempotencyKey string
 	// Extra holds additional headers, with lower-case names.
 	Extra []event.Attribute
-	// Once forbids sending the event twice within one attempt. The request then uses a new connection: when a pooled one breaks,
-	// there is no telling whether the server received the event or had already closed the idle connection.
+	// Once guarantees that the attempt sends the event at most once. It uses a new connection, because after a pooled one breaks we cannot
+	// tell whether the event arrived.
 	Once bool
 	// BeforeSend, if set, is called once the request has acquired a slot at the target. If it fails, nothing is sent.
 	BeforeSend func(context.Context) error
-	// Queue cancels the wait for a slot at the target, but not the attempt that follows. If nil, Send's context cancels both.
+	// Queue is the context for waiting on the target's concurrency limit. Cancelling it does not affect a request that has started. If
+	// nil, Send's context is used.
 	Queue context.Context
 	// Ticket is the request's permit under Target.PerKey, which limits events per attribute value. It is nil without such a limit.
 	Ticket Ticket
 	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
-	// ReplyMemory provides memory for a large reply. That avoids storing data that the next step reads at once, and that may never be
-	// needed again. If ReplyMemory is nil, large replies go to the payload store.
+	// ReplyMemory lets a large reply stay in memory for the next step, which saves a trip through the payload store. If it is nil, large
+	// replies are stored.
 	ReplyMemory ReplyMemory
 	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay
@@ -54,12 +55,12 @@ type Request struct {
 
 	// Fields lists the lower-case names of the response headers to return in Result.Fields.
 	Fields []string
-	// Before is for 2xx responses whose body has a prefix before the event. If set, it receives the values of the headers named
-	// in Fields, and returns the prefix's length in bytes. The prefix is returned in Result.Before.
+	// Before, if set, returns how many extra bytes precede the event in a 2xx response body. Its argument is the values of the response
+	// headers listed in Fields. The extra bytes end up in Result.Before.
 	Before func(fields []string) int
-	// Quiet, if positive, fails the attempt when the server sends nothing for this long, not even a 1xx heartbeat. Setting it has
-	// two more effects. Only MaxConnsPerHost limits concurrency, because such a server reports when it is busy. And the event is
-	// not resent if a pooled connection breaks, because the server may already have run its chain of steps.
+	// Quiet, if positive, is for servers that send 1xx heartbeats: the attempt fails after this much silence. Such servers report overload
+	// themselves, so only MaxConnsPerHost limits concurrency. They also run several steps per request, so an event is not resent when a
+	// pooled connection breaks.
 	Quiet time.Duration
 }
 
@@ -72,8 +73,8 @@ type ReplyMemory interface {
 
 // Spooler is a ReplyMemory that may offer faster storage than Config.Payloads for replies that do not fit in memory.
 type Spooler interface {
-	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. The duration is how long the
-	// step took before it began to answer.
+	// Spool stores a large reply's data, like event.PayloadStore.Store. To decline, it returns nil, nil without reading any data. The
+	// duration is the step's time to first byte.
 	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
 }
 
@@ -94,8 +95,8 @@ type Result struct {
 	// Busy means that the target rejected the event for lack of capacity while still serving others. The event is not at fault,
 	// so the attempt does not count against its retries.
 	Busy bool
-	// Again means that the attempt failed while its data was being streamed from the previous step. Such an attempt does not
-	// count, and the caller must resend the event once all its data has arrived.
+	// Again asks the caller to resend the event once all its data has arrived. This attempt streamed the data straight from the previous
+	// step and failed. It does not use up a retry.
 	Again bool
 	// Resent means that the request was sent again after a pooled connection broke. The target may have received it twice.
 	Resent bool
@@ -107,7 +108,7 @@ type Result struct {
 	Waited time.Duration
 	// Moved is the time that the attempt spent transferring large data, in either direction.
 	Moved time.Duration
-	// Err is nil if and only if Status is 2xx and the body is either a valid event or not an event at all.
+	// Err is nil for a 2xx response, unless its body is a malformed event. Every other outcome sets Err.
 	Err error
 	// Fields holds the values of the headers named in Request.Fields. Before holds the body's prefix; see Request.Before.
 	Fields []string
@@ -130,7 +131,7 @@ type Tried struct {
 
 // Sender makes delivery attempts. *Client implements it, and simulations substitute their own.
 type Sender interface {
-	// Send makes one attempt. timeout starts once the attempt has a slot at the target; ctx may cancel it sooner.
+	// Send makes one delivery attempt. The timeout excludes waiting for the target's concurrency limit; ctx covers the whole call.
 	Send(ctx context.Context, r *Request, format Format, timeout time.Duration) Result
 }
 
@@ -182,12 +183,12 @@ type Config struct {
 	// RefuseCalls is like Refuse, but applies only to Calls. Link-local addresses are always forbidden to Calls. Behind a proxy,
 	// only literal IP addresses in URLs are checked.
 	RefuseCalls func(to netip.AddrPort) error
-	// Direct picks the server that receives an event for a step (or for several steps in one pod), bypassing the load balancer
-	// behind the URL. host is the URL's host. Direct is called only for plain http without a proxy, and must not block. If it is
-	// nil or returns nil, the event is sent to the URL.
+	// Direct picks a server to receive an event, bypassing the load balancer at the URL's host. If Direct is nil or returns nil, the event
+	// goes to that host as usual. It is called only for plain http without a proxy, and must not block.
 	Direct func(host string, e *event.Event) Server
-	// Replicas returns the pods of a service, or nil to call the service's URL. It takes precedence over Direct, and also covers
-	// https and Calls. The bool is true if the target has MaxInFlightPerPod. Replicas is not used behind a proxy, and must not block.
+	// Replicas returns a service's pods so that they can be called directly, or nil to send requests to the URL's host. Unlike Direct,
+	// which it overrides, it also applies to https and Calls. The bool says whether MaxInFlightPerPod is set. It must not block, and is
+	// unused behind a proxy.
 	Replicas func(o Origin, limited bool) Replicas
 }
 
@@ -214,8 +215,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Client sends events over HTTP. Plain http uses a lean client with its own connection pool. net/http handles https, proxies, and
-// events whose data is not in memory. Both interpret responses with the same code. A Client is safe for concurrent use.
+// Client sends events over HTTP, and is safe for concurrent use. For plain http it uses our own minimal ("lean") HTTP client. It uses
+// net/http for https, proxies, and events whose data is not in memory. Responses are interpreted the same way in both cases.
 type Client struct {
 	Config
 	aborts  aborts

@@ -25,18 +25,18 @@ type Server interface {
 }
 
 const (
-	// maxLost is how many unreachable servers an attempt tries before it falls back to the URL.
+	// maxLost is how many unreachable pods an attempt tries before it sends the request to the host in the target's URL.
 	maxLost = 3
-	// directDial limits the time to connect to a server. It is short because the URL remains as a
-	// fallback, and a nearby server answers within a millisecond.
+	// directDial is the timeout for connecting straight to a pod. It can be short: a nearby pod answers within a millisecond, and we can
+	// fall back to the host in the target's URL.
 	directDial = time.Second
 )
 
 // sendFunc sends a request to one server, with a new timeout. It must not keep the endpoint.
 type sendFunc func(at *endpoint, headers []event.Attribute) Result
 
-// reach sends r directly to a server (usually a pod) on the given route. If no server can be reached, it falls back to the target's URL.
-// With MaxInFlightPerPod it returns ErrNoPod instead, because the URL might lead to a pod that is at its limit.
+// reach sends r straight to one of the target's pods. If none is reachable, it sends r to the host in the target's URL. With
+// MaxInFlightPerPod it returns ErrNoPod instead, because that host might route to a pod that is full.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
 	var cutOff error // the error from a server that may have seen the request before it went away
 	defer func() { res.Resent = res.Resent || cutOff != nil }()

@@ -10,9 +10,8 @@ import (
 	"syscall"
 )
 
-// A Call can use any method and header and reads the whole response, so it may reach fewer addresses than an event may. Addresses
-// are checked at dial time, after name resolution. Calls never reuse a connection that was opened for events, as that would skip
-// the check.
+// A workflow's HTTP calls are restricted to fewer addresses than event deliveries, because they can send any request and read the
+// response. The check runs when dialing, after DNS resolution. So calls must not reuse connections that were opened for events.
 
 // ErrForbidden is wrapped in Result.Err if a Call's address is not allowed. Nothing was sent, and a retry is pointless.
 var ErrForbidden = errors.New("the address is forbidden")
@@ -20,7 +19,8 @@ var ErrForbidden = errors.New("the address is forbidden")
 // CallHeader is sent with every Call. Sidestep's admin servers reject requests with this header, so that no Call can use an admin API.
 const CallHeader = "sidestep-call"
 
-// forCalls is a reserved key that gives Calls their own connections. It is used as Target.LimitKey and in Client.transports.
+// forCalls is a reserved key that keeps the connections for workflow calls separate from those for events. See Target.LimitKey and
+// Client.transports.
 const forCalls = "\x00calls"
 
 type forbiddenError struct{ why error }

@@ -79,8 +79,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// Send only once. The transport chosen above never reuses a connection, because net/http may silently resend a request with an
-		// Idempotency-Key when a reused connection breaks.
+		// Send at most once. For Once, the transport also never reuses connections: when a reused one breaks, net/http may silently resend
+		// the request.
 		limit = 1
 	case r.Quiet <= 0:
 		// net/http resends a POST after a pooled connection breaks (see errStale) only if this header is present. A nil value turns that
@@ -156,7 +156,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	return res
 }
 
-// withTimeout applies the attempt's timeout to ctx. If e's data is still arriving, the timeout starts only at Stream.Finish.
+// withTimeout applies the attempt's timeout to ctx. If the previous step is still streaming e's data, the timeout starts when that stream
+// finishes.
 func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context, context.CancelFunc) {
 	if s, coming := e.Payload.(*Stream); coming {
 		return s.withTimeout(ctx, t.timeout)
@@ -168,9 +169,9 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered returns a context with httptrace hooks that report a request's progress through the arguments. "kept" is true while the
-// request is on a reused connection and no response byte has arrived. "sent" counts how often net/http has sent the request, and "body"
-// tracks the latest upload. If another send would exceed the limit, the hooks cancel the request with end().
+// whileUnanswered adds httptrace hooks to ctx that limit net/http's automatic resends. The hooks count sends in "sent", and call end()
+// instead of exceeding the limit. They also track the upload in "body", and set "kept" while a reused connection has returned no response
+// byte.
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {

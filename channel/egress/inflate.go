@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// inflated returns a copy of r whose gzipped data is decompressed, for the JSON format. Large data is only measured here, and is
-// decompressed again while it is sent. If the data is not gzip, or grows beyond the limit for an event, the result is r itself.
+// inflated returns a copy of r with its gzipped data decompressed, for sending as JSON. Large data is not kept in memory: it is
+// decompressed once to learn its size, and again when sent. If the data is not gzip or inflates too far, r is returned unchanged.
 func (c *Client) inflated(ctx context.Context, r *Request, t clock) (*Request, error) {
 	ctx, cancel := context.WithDeadline(ctx, t.deadline())
 	defer cancel()

@@ -6,11 +6,9 @@ import (
 	"time"
 )
 
-// The URL paths of a host share its concurrency limit. A path may have at most three times as many attempts in flight as there
-// are free slots. Busy paths thus get equal shares and leave some slots for others, however long their attempts hang. A freed
-// slot goes to the waiting path with the fewest attempts in flight.
-//
-// A path may use the whole limit only if no other path of the host is in use.
+// The URL paths of a host share one concurrency limit, and a hanging path must not starve the others. So a path may use at most three
+// times as many slots as remain free. A freed slot goes to the waiting path that uses the fewest. If only one path is in use, it may take
+// all slots.
 
 // lane tracks the attempts to one URL path of a host and port. It is guarded by the limiter's mutex.
 type lane struct {
@@ -39,14 +37,13 @@ type lane struct {
 const (
 	// aloneAfter is how long a server must get requests for only one URL path before that path may take all of the server's slots.
 	aloneAfter = 10 * time.Minute
-	// ownFailures is how many consecutive failures of one URL path may lower the whole server's limit while other paths get
-	// answers. Further failures are blamed on that path alone.
+	// ownFailures keeps one broken URL path from throttling a healthy server. After this many failures in a row, the path no longer lowers
+	// the whole server's concurrency limit.
 	ownFailures = 3
 )
 
-// begin starts an attempt on l's URL path if the concurrency limit allows it, and reports whether it did. If no slot is free, a path with
-// nothing in flight may still start one attempt, because the limit is only an estimate and all current attempts may be hanging. Only a few
-// paths may exceed the limit in this way at a time.
+// begin tries to take a concurrency slot for a request to l's URL path. A few idle paths may each start one request beyond the server's
+// limit. That limit is only an estimate, and hanging requests to other paths must not block them.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -72,7 +69,7 @@ func (g *limiter) end(l *lane) {
 	}
 }
 
-// endBeyond stops counting l among the few URL paths that may exceed the server's limit (see begin), so that another path can.
+// endBeyond takes away this URL path's permission to exceed the server's concurrency limit. Only a few paths may have it at a time.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false
@@ -111,7 +108,7 @@ func (g *limiter) admitWaiting() {
 	}
 }
 
-// wait queues an attempt of l. The attempt begins when the channel in the returned element is closed.
+// wait queues a request for a concurrency slot. The returned element holds a channel that is closed when the request may start.
 func (g *limiter) wait(l *lane, now time.Time) *list.Element {
 	at := l.waiting.PushBack(make(chan struct{}))
 	if l.waiting.Len() == 1 {
@@ -130,8 +127,8 @@ func (g *limiter) leave(l *lane, at *list.Element) {
 	}
 }
 
-// lowerFor reduces concurrency after a failure on l's URL path. If other paths of the server are in use, only this path's step may be
-// overloaded. So the path's own limit is lowered first, and the server's limit only once the path is down to one attempt.
+// lowerFor reduces concurrency after a request to l's URL path fails. The server's other paths may be healthy, so it lowers this path's
+// limit first. It lowers the whole server's limit only if the path is down to one request, or is the only one in use.
 func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	l.failures = min(l.failures+1, ownFailures+1)
 	othersFail := g.failed != l
@@ -190,7 +187,8 @@ func (g *limiter) crowded(l *lane) bool {
 	return l.waiting.Len() > 0 || l.took > 2*l.usual
 }
 
-// lanes is a heap of the lanes with waiting attempts, ordered by fewest attempts in flight. Lanes at their own limit sort last.
+// lanes is a heap that decides which waiting URL path gets the next free slot: the one with the fewest requests in flight. Paths at their
+// own limit come last.
 type lanes []*lane
 
 func (s lanes) Len() int { return len(s) }

@@ -59,7 +59,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
-	// Limit the wait for the next step to a quarter of the timeout, so that a slow reader does not time out the answering step.
+	// While we wait for the next step to read the reply, the current step's timeout keeps running. So wait for at most a quarter of it.
 	filled, err := s.fill(make([]byte, window), in.Rest, times.timeout/4)
 	if err != nil {
 		return replyBody{}, err

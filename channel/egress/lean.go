@@ -17,9 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// sendLean makes one attempt on a pooled connection, using fasthttp's parser. We manage the connections ourselves for two
-// reasons: attempts must end when their context does, and a stale connection must be told apart from a missing response, since
-// only the latter counts as an attempt. held is the event's payload data, if any.
+// sendLean makes one attempt with fasthttp's parser and our own connection pool. Our pool lets ctx cancel a request. It also recognizes
+// stale connections, whose failures must not use up a retry. The byte slice is the event's payload, if any.
 func (c *Client) sendLean(ctx context.Context, e *endpoint, r *Request, f Format, held []byte, t clock) Result {
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
@@ -87,8 +86,8 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
-// connect returns a connection for the request. With MaxInFlightPerPod, it first asks the OS whether a pooled connection is still open. If
-// the pod has exited, the request then fails before anything is sent, and does not use up one of the event's retries.
+// connect returns a connection for the request. With MaxInFlightPerPod, it discards pooled connections that the pod has closed. An exited
+// pod then causes a dial error, which does not use up one of the event's retries.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
 		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
@@ -125,8 +124,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The OS reports a connection reset only once, and our write has already got that error. Make the read end in the same error
-		// instead of EOF. Otherwise a truncated response without a length would look complete.
+		// The OS reports a reset only once, and our write got it, so the read would see a clean EOF. A truncated response could then look
+		// complete. Replay the reset at the end of the read.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)
@@ -154,8 +153,7 @@ func (f failing) Read([]byte) (int, error) { return 0, f.err }
 // maxInformational limits the 1xx responses before the final one. It is high because heartbeats send one every few seconds.
 const maxInformational = 1024
 
-// receive reads a response. It reads the whole body if that may be a reply event, and otherwise only its start. complete reports
-// whether the response was read to the end.
+// receive reads a response, and reports whether it reached the end. If the body cannot be a reply event, only its start is read.
 func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error) {
 	h := &x.in.header
 	if err := x.receiveHeader(cn, br); err != nil {
@@ -299,8 +297,8 @@ func unexpected(err error) error {
 	return err
 }
 
-// stale wraps err in errStale if the server may have closed the pooled connection while it was idle. Timeouts are not wrapped,
-// because the server has received the event.
+// stale marks err with errStale if the likely cause is that the server closed an idle pooled connection. A timeout does not qualify: the
+// server did receive the event.
 func (x *exchange) stale(cn *conn, err error) error {
 	if !cn.used || x.request.Quiet > 0 || isTimeout(err) {
 		return err

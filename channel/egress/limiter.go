@@ -173,10 +173,10 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		busy = g.answersOthers(now)
 	case hungUp, crowded:
 		g.lowerFor(l, began, now)
-		// A hang-up with no other attempt in flight may have been caused by the event itself, so it does not count as busy.
+		// If the server hung up on our only request in flight, this event may be the cause, so do not report overload.
 		busy = g.answersOthers(now) && (o != hungUp || g.active > 1)
 	case late:
-		// Treat the timeout as overload only if the last answer was also slow. Otherwise this event is the likely cause.
+		// A timeout suggests overload only if the previous response was slow too. After a fast response, blame this event instead.
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}
@@ -222,8 +222,8 @@ func (g *limiter) lower(began, now time.Time) {
 	g.raise(max(1, afterRefusal*min(g.limit, float64(g.active))))
 }
 
-// watch raises the limit while no answers arrive. Some steps are simply slow, and if a step never answers, its events must still
-// get their attempts so that they reach the dead letter sink.
+// watch raises the concurrency limit when requests queue up and no responses arrive. The step may just be slow. Even if it hangs, queued
+// events must be tried, so that they can fail and reach the dead letter sink.
 func (g *limiter) watch() {
 	now := time.Now()
 	g.mu.Lock()

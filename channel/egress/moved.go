@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// perByte is the longest that transferring one byte is assumed to take (about 16 MB/s). If a transfer is slower, the extra time
-// is counted as the step's processing time.
+// perByte separates transfer time from a step's processing time. At most this much per byte (about 16 MB/s) counts as transfer.
 const perByte = 60 * time.Nanosecond
 
 // moving estimates how much of the given duration was spent transferring n bytes.

@@ -17,7 +17,7 @@ type Pacer interface {
 const (
 	// turnWait is how long Turn waits.
 	turnWait = 3 * time.Second
-	// lateTurn is how late a rate-limited send may be and still be made up for, by a shorter pause before the next send.
+	// lateTurn is how much lost time the rate limiter catches up on, by shortening the next pause.
 	lateTurn = 20 * time.Millisecond
 )
 
@@ -55,8 +55,8 @@ func (c *Client) Turn(ctx context.Context, t *Target) bool {
 	return t.Rate <= 0 || e.pool.pacer.turn(ctx, e.paced, t.Rate)
 }
 
-// turn waits for an event's turn at the given rate per second, and reports whether the turn came within turnWait. The given queue
-// is that of the event's URL path. Paths are served round-robin, regardless of how many events are waiting for each.
+// turn waits until the rate limit (per second) lets one event through. It gives up and returns false after turnWait. Pass the queue of the
+// event's URL path: paths take turns, so a busy one cannot starve the others.
 func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 	over := time.NewTimer(turnWait)
 	defer over.Stop()

@@ -7,19 +7,18 @@ import (
 	"time"
 )
 
-// A lane is a share of a server's concurrency limit. Among Calls with the same Call.Lane, each URL path in use gets its own lane,
-// so that one path cannot block the others. The number of such lanes is capped, and further paths share one lane. Without the
-// cap, a task with an ID in its URL would get a separate share of the server for each call.
+// Each URL path that a workflow task calls gets its own share (lane) of the server's concurrency limit, so that one path cannot block the
+// others. A task with IDs in its URLs would get a new share for every call. So the lanes per task are capped, and further paths share one.
 const (
-	// movingPaths is how many URL paths may have their own lane at a time, not counting stalled paths. maxPaths counts those too.
+	// A task gets separate concurrency shares for up to movingPaths responsive URL paths, and for up to maxPaths including stalled ones.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is like acquire, but first picks the lane (share of the concurrency limit) for a Call's URL path, and returns that lane.
-// Events pass an empty path, and use the given lane.
+// acquireAt is like acquire, but gives each URL path of a workflow's calls its own share (lane) of the concurrency limit. It returns the
+// lane used. For an event, pass an empty path to use the given lane.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -32,7 +31,8 @@ func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free
 	return l, waited, err
 }
 
-// lend returns a child lane of l for the URL path with this hash, or l itself if none is available. limiter.mu must be held.
+// lend picks the concurrency share (lane) for the URL path with this hash. The path gets its own if one is available, and shares l if not.
+// The caller must hold limiter.mu.
 func (l *lane) lend(path uint64) *lane {
 	idle, moving := -1, 0
 	for i, p := range l.paths {
@@ -40,8 +40,8 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		// Do not give this lane to another path if it is busy or failed recently. That would reset its limit, and overload the server
-		// again.
+		// Keep the lane of a busy or recently failed path. Reassigning it would forget that path's concurrency limit, and overload the
+		// server again.
 		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth:
 			moving++
 		case idle < 0:

@@ -20,9 +20,8 @@ const (
 	Structured               // application/cloudevents+json
 )
 
-// Early controls when a large answer may be streamed to a step while the previous step is still writing it. That is risky behind
-// a proxy. We abort such a request by resetting the connection, but a proxy turns the reset into a normal close, and some servers
-// then accept the truncated body.
+// Early controls whether a step may start receiving a large event while the previous step is still writing it. If the writer fails, we
+// reset the connection. A proxy turns that reset into a normal close, so behind a proxy some servers accept the truncated body.
 type Early uint8
 
 // The values of Early.
@@ -42,8 +41,8 @@ type Policy struct {
 	Backoff Backoff
 	// Delay is the pause before the first retry. 0 means DefaultDelay, and NoDelay disables pauses.
 	Delay time.Duration
-	// MaxDelay caps a pause, not counting jitter and Retry-After. 0 means no cap, unless Delay is also 0: then the cap is
-	// MaxDefaultPause.
+	// MaxDelay caps the backoff, before jitter and Retry-After. If it is 0, the default backoff is capped at MaxDefaultPause, and a
+	// backoff from an explicit Delay is uncapped.
 	MaxDelay time.Duration `json:",omitempty"`
 	// RetryAfterMax caps the Retry-After of a 429 or 503. If it is nil or points to 0, Retry-After is ignored.
 	RetryAfterMax *time.Duration
@@ -65,7 +64,8 @@ type Target struct {
 	Audience, Identity string
 	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
-	// HTTPLink makes the download URL of Reference an http URL even within a pod, where the default is a file URL.
+	// HTTPLink makes payload download links (see Reference) always use http. By default, a step that is called within its pod gets a file
+	// URL.
 	HTTPLink bool `json:",omitempty"`
 	// Early controls when an event that is not yet complete may be streamed to this step.
 	Early Early `json:",omitempty"`
@@ -82,8 +82,8 @@ type Target struct {
 	LimitKey string `json:",omitempty"`
 	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink adds a suffix to the event's id, derived from the callback URL for the step's late answer. It is for targets that
-	// deduplicate by source and id, such as a JobSink. They then ignore a retry, but accept a redrive after a failed wait.
+	// IDPerLink gives the event a different id for each callback URL. Targets such as a JobSink drop repeated ids. With this option they
+	// still drop a retry, but accept an event that is resent after its callback failed.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`

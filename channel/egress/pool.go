@@ -99,7 +99,7 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 	return &conn{Conn: nc, made: time.Now()}, nil
 }
 
-// trusted is how long an idle connection is assumed to be open without checking with the OS.
+// trusted is how long a pooled connection may be idle before we check that it is still open when reusing it.
 const trusted = time.Second
 
 func (p *pool) pop() *conn {
@@ -256,8 +256,8 @@ func (g *abortGroup) end() {
 	}
 }
 
-// Read buffers (inboxes) and write buffers (outboxes) are pooled separately from connections. An idle connection thus holds no
-// buffers, and a connection that awaits a response holds no outbox. A response header must fit in readerSize.
+// Read buffers (inboxes) and write buffers (outboxes) have their own pools, so that a connection holds them only while it needs them. A
+// response header must fit in readerSize.
 const (
 	readerSize = event.HeaderRoom + 8<<10 // fits the largest event header, plus 8 KiB for fields that a server adds
 	outboxSize = 4 << 10

@@ -23,7 +23,7 @@ func (t *Target) Origin() (o Origin) {
 	return o
 }
 
-// Replicas are the pods behind one Origin. Take and Await are given the event's partition key and Target.MaxInFlightPerPod.
+// Replicas is the set of pods behind one service. Its methods take the event's partition key, and the limit of requests in flight per pod.
 type Replicas interface {
 	// Len returns the number of pods.
 	Len() int
@@ -37,7 +37,8 @@ type Replicas interface {
 	SetLimit(limit int)
 }
 
-// Replica is a Server that is told the result of each call. It uses the URL's scheme. An empty Address means to call the URL itself.
+// Replica is a pod that is called directly, using the scheme of the target's URL, and whose results are tracked. If its Address is empty,
+// the request goes to the host in that URL.
 type Replica interface {
 	Server
 	// Name returns the pod's name. The string never changes.
@@ -117,6 +118,6 @@ func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 		w.key = r.Event.Get("partitionkey")
 		return w
 	}
-	// Do not bypass the gateway if r.Once is set. If the chosen pod had just gone away, we could not resend the request to another.
+	// Send at-most-once requests through the gateway. A pod that we pick ourselves may just have gone away, and we could not try another.
 	return route{direct: c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once}
 }

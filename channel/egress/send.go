@@ -75,8 +75,8 @@ func (c *Client) Crowded(t *Target) bool {
 	return err == nil && e.pool.limiter.crowded(e.lane)
 }
 
-// maxLean is the largest body, in bytes, that sendLean is used for. sendLean writes the whole request before reading, so a larger
-// write would block if the receiver responded early and stopped reading.
+// maxLean is the largest body, in bytes, that our own HTTP client sends. That client writes the whole request before reading. A larger
+// write could block if the server responded early and stopped reading.
 const maxLean = 2 << 20
 
 // clock holds the timings of an attempt.

@@ -5,16 +5,13 @@ import (
 	"time"
 )
 
-// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. Suppose that path A waits for a slot. Path
-// B then counts as stalled if it has not answered for much longer than A's response time. From then on, B's requests in flight do not
-// count against the limit for other paths. For B itself, all requests still count.
-//
-// A small, overloaded server can be mistaken for a stalled one. Detection is therefore suspended for a while when the server refuses a
-// connection or is slow to accept one.
+// Stall detection keeps one hanging URL path from using up a host's concurrency limit. A path is stalled if it keeps another path waiting,
+// and has been silent for much longer than that path's response time. Other paths may then ignore the slots that the stalled path
+// occupies. A small, overloaded server can look stalled too, so detection pauses after a refused or slow connect.
 const (
 	stallTick = 100 * time.Millisecond
-	// minStall is the shortest time without an answer after which a URL path counts as stalled. The actual timeout depends on the response
-	// time of the path that waits for a slot (see stallTimeout). Until that is known, the timeout is at most firstStall.
+	// A URL path counts as stalled after a silence of at least minStall. The exact timeout scales with the response time of the path that
+	// it is holding up (see stallTimeout). Until that time is known, firstStall is the maximum.
 	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )
@@ -27,7 +24,7 @@ func (g *limiter) free(l *lane) int {
 	return min(int(g.limit)+g.stalled, g.maxActive) - g.active
 }
 
-// stallTimeout returns how long other lanes may go without an answer before l treats them as stalled.
+// stallTimeout returns how long the URL path l waits behind unresponsive paths before it treats them as stalled.
 func (g *limiter) stallTimeout(l *lane) time.Duration {
 	switch {
 	case l.took > 0:

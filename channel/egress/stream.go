@@ -25,20 +25,20 @@ import (
 
 // Relay decides whether to stream an answer to the next step while it is still arriving.
 type Relay interface {
-	// Offer is called on Send's goroutine when the header of a large binary-mode answer arrives. answer.Payload is s. To accept,
-	// Offer calls s.Forward. worked is the step's processing time so far, excluding the upload of the request.
+	// Offer proposes streaming a large binary-mode answer to the next step. To accept, call s.Forward. It runs on Send's goroutine once
+	// the response header arrives, with s as the answer's Payload. The duration is the step's processing time so far, without the upload.
 	Offer(answer *event.Event, s *Stream, worked time.Duration)
-	// Lend reserves up to n bytes for a stream window. size is 0 if no memory is available. Otherwise giveBack releases the
-	// memory, and may be called once, from any goroutine.
+	// Lend reserves up to n bytes for a stream's buffer, and returns the amount, which may be 0. If it is not 0, call giveBack once to
+	// release the memory, from any goroutine.
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is how long we expect a step to wait for a request body that the previous step is still writing. If the request fails after
-// waiting longer, the step may just have given up on the slow upload. Forward then asks for a retry (Result.Again).
+// slowAnswer is the time after which a streamed request counts as slow. If a slow request fails, the receiving step may just have timed
+// out waiting for the previous step's data. It is then resent without using up a retry (Result.Again).
 const slowAnswer = time.Second
 
-// Stream is an answer that is still arriving, together with the attempt that forwards it to the next step. Whoever calls Forward
-// must call Finish or Abort exactly once, after the Send that offered the Stream has returned.
+// Stream pipes one step's answer to the next step while it is still arriving. After calling Forward, wait for the Send to the first step
+// to return, and then call Finish or Abort exactly once.
 type Stream struct {
 	buffer
 
@@ -79,8 +79,8 @@ func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout
 	}()
 }
 
-// Finish sends the last byte to the next step and returns the result, with durations measured from this call. If the argument is
-// not nil, it receives the time at which the timeout starts, in Unix nanoseconds.
+// Finish sends the last byte, which was held back, and waits for the next step's response. Durations in the Result count from this call.
+// If the pointer is not nil, it receives the start of the timeout in Unix nanoseconds.
 func (s *Stream) Finish(called *atomic.Int64) Result {
 	began := time.Now()
 	s.called = called
@@ -96,8 +96,8 @@ func (s *Stream) Finish(called *atomic.Int64) Result {
 // errAborted is the cause with which Abort cancels the forwarding attempt.
 var errAborted = errors.New("given up before the event was complete")
 
-// Abort cancels the attempt without sending the last byte. The Result is returned only so that the caller can release the payload
-// and memory of a reply that the step sent early.
+// Abort cancels the request to the next step, which never gets the last byte. That step may have replied anyway. Use the Result only to
+// free that reply's payload and memory.
 func (s *Stream) Abort() Result {
 	s.cancel(errAborted)
 	res := s.await()
@@ -125,8 +125,8 @@ func (s *Stream) Rest() event.Payload {
 	return s.stored
 }
 
-// withTimeout returns the context for a forwarding attempt that has just acquired its slot. The timeout starts at Finish, so it
-// excludes the time that the previous step spends writing.
+// withTimeout returns the context for streaming an answer to the next step. The timeout starts only when the previous step has finished
+// writing (Stream.Finish).
 func (s *Stream) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// streamWindow is the buffer size for an answer that is too large for memory. This size exceeds the socket buffers of both
-	// ends, so once that many bytes are sent, the step must have begun to read.
+	// streamWindow is the buffer size for streaming an answer that does not fit in memory. It exceeds both ends' socket buffers, so
+	// sending a full buffer proves that the next step is reading.
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamTimeout is the writer's time budget for waiting on a full buffer. Each byte transferred adds a little time (perByte) back to
-	// the budget, so it runs out only if the next step reads slowly or not at all.
+	// streamTimeout limits how long the writer waits, in total, for the next step to drain a full buffer. Each byte read earns a little
+	// more time (perByte), so only a slow or stuck step hits the limit.
 	streamTimeout = 250 * time.Millisecond
 )
 
-// buffer is a Stream's ring buffer, with one writer and one reader. Byte i is at data[i%len(data)]. The writer overwrites nothing
-// until the reader has consumed a full window, so up to that point the complete answer can still be stored.
+// buffer is a Stream's ring buffer, with one writer and one reader. Nothing is overwritten until the reader has consumed one full buffer.
+// So if the next step never starts reading, we can still store the whole answer.
 type buffer struct {
 	size int64
 	data []byte
@@ -54,8 +54,8 @@ func (b *buffer) wake() { b.update(func() {}) }
 
 func (b *buffer) release() { b.update(func() { b.released = true }) }
 
-// readerEnded tells the writer that the request to the next step has ended. It reports whether Stream.Finish had already allowed the last
-// byte to be sent.
+// readerEnded tells the writer that the request to the next step is over. It returns false if that step cannot have got the whole event,
+// because the last byte is held back until Stream.Finish.
 func (b *buffer) readerEnded(failed bool) (released bool) {
 	b.update(func() { b.ended, b.failed, released = true, failed, b.released })
 	return released
@@ -124,8 +124,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer can be discarded, and if so sets b.passed. Normally it can be discarded once
-// forwarding has ended. After a failure, though, the answer is kept for a retry if its beginning is still buffered.
+// unwanted reports whether the rest of the answer can be thrown away, because the request to the next step is over. After a failed
+// request, the answer is kept for a retry, provided that its start is still in the buffer.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -135,7 +135,8 @@ func (b *buffer) unwanted() bool {
 	return b.ended && b.passed
 }
 
-// unread returns the data that the reader may still need. That is the whole answer if its beginning is still buffered.
+// unread returns the part of the answer to store for the reader. That is the whole answer if its start is still in the buffer, or else
+// only what has not been read yet.
 func (b *buffer) unread(rest io.Reader) event.Incoming {
 	b.mu.Lock()
 	defer b.mu.Unlock()

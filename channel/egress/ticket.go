@@ -10,8 +10,8 @@ import (
 
 // Ticket is a permit for one request under a per-key limit. The implementation enforces the limit; the Client only calls Await.
 type Ticket interface {
-	// Await waits for the request's turn and then calls acquire, which waits for a slot at the server. It passes alone=true if no
-	// other request with this key is in flight. Await returns ErrNoPlace if the turn will not come soon.
+	// Await waits until the per-key limit admits the request, or returns ErrNoPlace if that will not be soon. It then calls acquire() to
+	// wait for the server's limit, passing true if this is the key's only request in flight.
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
@@ -34,7 +34,7 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
 }
 
-// acquire waits for a concurrency slot for r. Only a workflow's HTTP calls pass a path, and only events pass a rate (Target.Rate).
+// acquire waits for a concurrency slot for r. For a workflow's HTTP call, pass its URL path. For an event, pass the target's rate limit.
 func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
 	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0 // no adaptive limit is needed for such servers
 	if r.Ticket != nil {

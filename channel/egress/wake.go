@@ -17,8 +17,8 @@ const NoWake = "false"
 
 // Waker is an optional extension of Sender that starts a server which has scaled to zero.
 type Waker interface {
-	// Wake sends a request that has no data or credentials, and counts against no limit. The request is a GET of Target.Wake if
-	// set, and otherwise a probe that Knative Serving answers itself. With the zero Activator, it goes to the target's URL.
+	// Wake sends a request without data or credentials, exempt from all limits. It is a GET of the path Target.Wake, or by default a probe
+	// that Knative Serving answers itself. If no Activator is given, it goes to the host in the target's URL.
 	Wake(ctx context.Context, t *Target, via Activator) error
 }
 
@@ -29,13 +29,14 @@ type Activator struct {
 }
 
 const (
-	// The activator counts a request with probeAgent as demand, and queue-proxy answers it without calling the step. Serving does
-	// not document this, so the method is OPTIONS, which is harmless if it gets through.
+	// probeAgent is a User-Agent that makes Knative start a pod without calling the step: queue-proxy answers the request itself. That is
+	// undocumented, so we use OPTIONS, which is harmless if it does reach the step.
 	probeAgent = "Knative-Activator-Probe"
 	// hangUpAfter is how long a wake-up request stays open: long enough for a gateway to forward it. If it stayed open until the
 	// pod is ready, it would count as load in addition to the event, and could start a second pod.
 	hangUpAfter = 250 * time.Millisecond
-	// hangUpAtActivator is shorter than hangUpAfter, so that the wake-up requests of two dispatchers rarely overlap.
+	// hangUpAtActivator is how long a wake-up request sent straight to Knative's activator stays open. It is short, so that two
+	// dispatchers' requests rarely overlap and start two pods.
 	hangUpAtActivator = 50 * time.Millisecond
 )
 

@@ -148,7 +148,8 @@ func (e *Event) required(name string) *string {
 	return nil
 }
 
-// required returns the given name as a string constant, to avoid an allocation. It returns "" unless that attribute is required.
+// required returns name if it is a required CloudEvents attribute, or else "". It returns a constant, so that the caller need not allocate
+// a copy.
 func required(name string) string {
 	switch name {
 	case "specversion":

@@ -34,9 +34,8 @@ func (e *Event) DeliverAt() time.Time {
 	return time.Time{}
 }
 
-// schedule validates the requested delivery time. It converts the relative deliverafter to an absolute deliverat, because the arrival time
-// is not known later. If both are set and deliverat has passed, deliverafter wins. A step that copies a delayed event's attributes into
-// its reply can thus request a new delay without removing the old deliverat.
+// schedule validates the requested delivery time. It converts the relative deliverafter to an absolute deliverat now, while the arrival
+// time is known. A deliverat in the past is overwritten, so that a step can request a new delay even if it copies its input's attributes.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
 	if at < 0 && after < 0 {

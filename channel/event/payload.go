@@ -41,7 +41,8 @@ type Incoming struct {
 	Head   []byte
 	Rest   io.Reader
 	Length int64
-	// Same, if set, is an existing payload that may have identical content, such as the input of the step that is replying.
+	// Same, if set, is a stored payload that the store can reuse if the new data turns out to be identical, as when a step echoes its
+	// input.
 	Same Payload
 }
 

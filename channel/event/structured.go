@@ -227,8 +227,8 @@ func (e *Event) appendData(dst []byte) []byte {
 // embeddable reports whether data can be a JSON value within the envelope.
 func embeddable(data []byte) bool { return json.Valid(data) && utf8.Valid(data) }
 
-// isText reports whether data of this content type is written as a JSON string where possible, as the CloudEvents SDKs do. It is
-// false for an empty content type, because a reader would then interpret the string as JSON data.
+// isText reports whether data of this content type may be written as a JSON string, as the CloudEvents SDKs do. Data without a content
+// type may not, because readers assume that such data is JSON.
 func isText(contentType string) bool { return contentType != "" && !isJSON(contentType) }
 
 func member(dst []byte, name, value string) []byte {

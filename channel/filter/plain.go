@@ -59,8 +59,8 @@ func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 	return append(to, inner...), true
 }
 
-// Alone reports, for each Filter, whether it is certain to be the only match for its events. It compares only the types and sources that
-// the Filters require.
+// Alone reports, for each Filter, whether no other Filter can match the same events. It judges only by event type and source, so false
+// means "not sure".
 func (x *Index) Alone() []bool {
 	n, byType := 0, make(map[string]map[string]int) // number of Filters by type and source
 	for r, filters := range x.filters {

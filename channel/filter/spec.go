@@ -17,8 +17,8 @@ type Spec struct {
 	Exact  map[string]string `json:"exact,omitempty"`
 	Prefix map[string]string `json:"prefix,omitempty"`
 	Suffix map[string]string `json:"suffix,omitempty"`
-	// Patterns makes each value of Exact also match as an anchored regular expression, unless its only special characters are
-	// dots. Workflows select events this way.
+	// Patterns also tries each value in Exact as an anchored regular expression, as workflow filters do. A value like "com.example.order",
+	// with no special characters but dots, stays literal.
 	Patterns bool `json:"patterns,omitempty"`
 	// All, Any and Not combine nested filters with AND, OR and NOT.
 	All []Spec `json:"all,omitempty"`

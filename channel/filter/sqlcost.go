@@ -21,8 +21,8 @@ const (
 	maxNesting = 256
 	// maxStrays limits the number of unrecognized characters. The library skips them, but prints a line for each.
 	maxStrays = 64
-	// maxWork limits the bytes that one evaluation copies and compares. An expression is rejected if it could exceed the limit
-	// with attributes of usualLength.
+	// maxWork limits the bytes that evaluating an expression may copy and compare. The check at compile time assumes attributes of
+	// usualLength bytes.
 	maxWork     = 64 << 20
 	usualLength = 256
 )
@@ -113,7 +113,7 @@ func nesting(tokens []antlr.Token) (deepest int) {
 	return deepest
 }
 
-// amount estimates a number of bytes as fixed + perByte*n, where n is the length of an event's longest attribute.
+// amount is a byte count that depends on the event: fixed + perByte*n, where n is the length of its longest attribute.
 type amount struct{ fixed, perByte float64 }
 
 func (a amount) plus(b amount) amount { return amount{a.fixed + b.fixed, a.perByte + b.perByte} }
@@ -122,8 +122,8 @@ func (a amount) times(n int) amount {
 	return amount{min(a.fixed, maxWork+1) * float64(n), min(a.perByte, maxWork+1) * float64(n)}
 }
 
-// workOf estimates the string length of an expression's value and the cost of evaluating it. Each CONCAT_WS can multiply the
-// length, and LIKE may try its pattern at each position.
+// workOf estimates the length of an expression's result, and the cost of evaluating it. The costly cases are CONCAT_WS, which repeats its
+// separator, and LIKE, which may try its pattern at every position.
 func workOf(t antlr.Tree) (length, work amount) {
 	var first amount // the length of the first operand
 	for _, operand := range operandsOf(t) {

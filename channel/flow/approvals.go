@@ -4,8 +4,8 @@ package flow
 // event directly to c would bypass that step.
 func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 
-// HasApproval reports whether one of the Broker's Triggers may wait for a callback, such as a person's approval. Senders must
-// then not set the "answer" attribute, because other Triggers read it as the approval's result.
+// HasApproval reports whether any of the Broker's Triggers may wait for a callback, such as a person's approval. The "answer" attribute
+// then carries the decision, so a sender who set it could fake an approval.
 func (b *Broker) HasApproval() bool { return b.hasApproval }
 
 // IsApproval reports whether s, or a step in a flow that s calls, answers by callback. Such a step may set the "answer" attribute.

@@ -10,7 +10,7 @@ type Broker struct {
 	Channel  *Channel
 	triggers []*Step // the steps of all Triggers and listening workflows
 	index    *filter.Index
-	// followers are the Triggers to which a sidecar may route an answer by itself. byUID holds their steps.
+	// These are the Triggers that a sidecar may call without going through the Broker, and their steps by UID.
 	followers []Follower
 	byUID     map[string]*Step
 

@@ -62,7 +62,8 @@ func (c *Channel) CarriesData() bool {
 	return false
 }
 
-// CarriedInPods returns the attributes that a sidecar copies from step to step, including OriginAttribute if data is carried.
+// CarriedInPods returns the comma-separated attributes that a sidecar must copy from each step's input to its answer. These include the
+// link to the original event's data, if the flow passes that on.
 func (c *Channel) CarriedInPods() string {
 	if c.CarriesData() {
 		return c.Carry + "," + OriginAttribute

@@ -20,12 +20,11 @@ type Context struct {
 	Caller Caller
 	// Origin refers to the stored data of the flow's original event; see Channel.Carry.
 	Origin Origin
-	// Joins has one ticket for each Parallel that the event is in. A ticket says which branch's result the event supplies.
+	// Joins tells the join of each enclosing Parallel which branch this event is the result of.
 	Joins join.Tickets
-	// Takers names the branch that the event entered in each Parallel in Joins. It is set only for branches that answer later.
+	// Takers records which branch the event entered, for each Parallel that it is in. It covers only branches that answer by callback.
 	Takers join.Takers
-	// Joined is the id of the event that a join produced. It is set if that event may reach the join again, so that it is not joined a
-	// second time.
+	// Joined keeps a join's output from being joined again if it comes back to the same join. It holds that output event's id.
 	Joined string
 	// Late is set while the event is at a step that answers by callback.
 	Late LateAnswer
@@ -44,8 +43,8 @@ func (c Context) WasChosenAt(s *Step) bool {
 	return c.ChosenAt != "" && strings.Contains(c.ChosenAt+" ", " "+s.UID+" ")
 }
 
-// LateAnswer is the state needed to resume an event when its step answers by callback. Key identifies the callback link. Steps
-// lists the steps that the flow had at the time. Replies is how many more times the event may return to a Broker.
+// LateAnswer is what an event needs to continue when its step answers by callback. Key identifies the callback URL. Steps is the flow's
+// version when the step was called. Replies is the number of Broker passes left, which stops loops.
 type LateAnswer struct{ Key, Steps, Replies string }
 
 // Caller identifies a client that wants a flow's answer. The zero value means that there is no such client.
@@ -54,16 +53,18 @@ type Caller struct {
 	Namespace string
 	// ID is a hash of the caller's token, so that records do not reveal the token.
 	ID string
-	// Named is true if the caller chose the token itself, and can therefore fetch the answer even if its request fails.
+	// Named is true if the client chose the token for fetching the answer. It can then fetch the answer even if our response never reaches
+	// it.
 	Named bool
 	// Workflow is true if the caller is a workflow run, which may need to be woken up.
 	Workflow bool
 }
 
-// Origin refers to a payload by its signed Claim and the channel that owns it. The zero value means no payload.
+// Origin locates the stored data of a flow's original event: the channel that owns it, and its signed name. The zero value means none.
 type Origin struct{ Owner, Claim string }
 
-// StatedOrigin returns a record's Origin without verifying the Context's signature. The claim is signed separately.
+// StatedOrigin returns where the data of the flow's original event is stored. It need not verify the record's context header, because the
+// payload's name has its own signature.
 func StatedOrigin(rec *backend.Record) Origin {
 	text, _, _ := strings.Cut(HeaderValue(rec, ContextHeader), ";")
 	values, _ := url.ParseQuery(text) // a malformed header yields an empty Origin
@@ -120,8 +121,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	c.Joined = ""
 	switch c.Run.Round = 0; {
 	case s.exit == "", s.takesPart(c.Joins):
-	// The event entered the Parallel before a join was configured, so the branches' answers are not merged. Give each answer its own
-	// scope, so that their idempotency keys differ.
+	// The Parallel's join was added after this event entered, so each branch's answer continues separately. Give each one different
+	// idempotency keys.
 	case s.JoinsAnswer() && !s.IsJoined(got):
 		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
 	default:
@@ -130,7 +131,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	return c.On(answer)
 }
 
-// PassInside is like PassContext, but assumes that the answer stays in the flow. It is for answers whose next step is not known yet.
+// PassInside copies the run's Context from a step's input to its answer. Use it instead of PassContext while the next step is unknown. It
+// assumes that the answer stays in the flow.
 func PassInside(got, answer *event.Event) *event.Event {
 	c := ContextOf(got)
 	c.ChosenAt, c.Joined, c.Run.Round = "", "", 0
@@ -196,7 +198,7 @@ func (c *Context) encode(scope string) string {
 	return values.Encode()
 }
 
-// InRecord is the scope argument for signing a ContextHeader that is stored in a record. For an HTTP request, pass the namespace.
+// InRecord says that a context header is being signed for a stored record. To sign one for an HTTP request, pass the namespace instead.
 const InRecord = ""
 
 // signedText returns the text that the signature of a ContextHeader covers.

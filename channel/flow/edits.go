@@ -82,7 +82,7 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from returns s without its first i steps. Storing this shortened list lets a record for step i wait in the log of step 0.
+// from drops the first i steps from the list. Step i then becomes step 0, so its events can be stored in the first step's log.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.
@@ -91,8 +91,8 @@ var ErrStepRemoved = errors.New("step removed")
 // For is like StepFor, for an event whose Run does not say which flow version it follows.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
-// StepFor returns the step that should receive an event stored for s, as the flow may have changed in the meantime. The given
-// Steps are the flow's steps when the event was stored. The result is nil if s is a branch that was added later.
+// StepFor returns the step that should now receive an event from s's log, allowing for flow edits. The arguments are the flow versions in
+// the event's record. It returns nil if s is a branch that was added after the event was stored.
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -114,9 +114,9 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home chooses the step under which to store an event of s after a flow edit, and returns the flow versions to store with the event. It
-// normally chooses the step that the event is meant for. If that step was removed from a Sequence, and the Sequence is now too short to
-// include s, Home chooses the first step, which always exists.
+// Home returns the step whose log should hold an event of s after a flow edit, and the flow versions to store with the event. That is
+// normally the event's own step. If that step was removed and s is now past the end of the Sequence, it is the first step, which always
+// exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -131,8 +131,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen finds the flows in which the given predicate selects some steps but not all, and returns the UIDs of all their
-// steps. If such a flow's steps have been renumbered, any of its logs may hold events for both selected and other steps.
+// PartlyChosen returns the UIDs of all steps in flows where the predicate selects only some steps. After an edit renumbers such a flow,
+// any of its logs can mix events for selected and unselected steps.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {

@@ -14,14 +14,14 @@ func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. That is the case if s ends its
-// Sequence, or if no single answer can come back from s's reply address, as with a URL or a Broker. If the last step is itself a Sequence,
-// that inner Sequence gives the final answer.
+// Last reports whether s produces the flow's final answer, which a waiting client receives. That is a Sequence's last step, or a step that
+// replies to a place from which no single answer returns, such as a URL or a Broker. A last step that is itself a Sequence leaves the
+// final answer to that inner Sequence.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// In a Parallel with a join, each branch counts as last, because only the merged event continues. A branch's filter counts as last
-		// only if it replies to a Broker or to another namespace.
+		// In a Parallel with a join, the branches produce the final answer, as their merged event. A filter ends the flow only if it
+		// replies to a Broker or another namespace.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false
@@ -43,8 +43,8 @@ func (s *Step) awaitsSuccessor() bool {
 	return next != nil && next.Refuses != "" && s.inSequence() && next.Name == s.Part.Flow+"-"+strconv.Itoa(s.Part.Number+1)
 }
 
-// HandsOver reports whether s, a step of a Sequence, gives its events to another flow without waiting for the answer.
-// next is the step after it, if there is one.
+// HandsOver reports whether this Sequence step just forwards events to another flow, without waiting for an answer. It also returns the
+// Sequence's following step, if any.
 func (s *Step) HandsOver() (next *Step, is bool) {
 	if !s.inSequence() || s.Kind != PassesOn || s.ReplyChannel == nil {
 		return nil, false

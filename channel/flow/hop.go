@@ -132,7 +132,7 @@ type Hop struct {
 	Channel      *Channel
 	Subscription *Subscription
 	Event        *event.Event
-	// Identity is the Step.Identity of the event's step. If the flow has changed, the Subscription field may refer to another step.
+	// Identity identifies the step that the event is meant for. After a flow edit, that may not be the step in the Subscription field.
 	Identity string
 	// Reference is true if a link to the event's data was sent instead of the data.
 	Reference bool
@@ -153,7 +153,7 @@ type Hop struct {
 	// the run's previous Hop, and may be nil.
 	Task  string
 	Began *Trail
-	// Halt is set if this Hop reports no attempt, but a change of state, such as a workflow run ending or a step being skipped.
+	// Halt names a change of state, such as a workflow run ending or a step being skipped. It is empty for a delivery attempt.
 	Halt Halt
 	// Pod is the pod whose sidecar ran the step, or "" if the step was called at its URL. If Pod is set, Event is the event that
 	// entered the pod.
@@ -164,8 +164,8 @@ type Hop struct {
 	Pause time.Duration
 	// Final is true if the attempt failed and the policy allows no more retries.
 	Final bool
-	// For lists the Triggers for which a Broker stores the event, as comma-separated "namespace/name". If the event is a part of
-	// a join, For is the join key instead.
+	// For says what the event is stored for. At a Broker, it lists the matching Triggers, as comma-separated "namespace/name". At a join,
+	// it is the join key.
 	For string
 	// Late is true if the key in For identifies a wait for a step's callback, rather than a join.
 	Late bool
@@ -249,16 +249,16 @@ type End struct {
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
-	// For is the step that a dead letter was meant for, if the letter was redriven or discarded. After a flow edit, For may differ from
-	// the Subscription field. It is nil if the step was removed.
+	// For is set when a dead letter is resent or discarded, and is the step that it was meant for. After a flow edit, that may not be the
+	// Subscription field. It is nil if the step was removed.
 	For *Subscription
 	// Event is the input of the failed step. It is nil unless the event failed permanently.
 	Event *event.Event
 	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
 	Steps int
 	Took  time.Duration
-	// Risk is how long the event was processed without being stored, which is the work that a crash would have repeated. The
-	// Again field counts the steps that a crashed process may already have run.
+	// Risk is how much processing time a crash would have cost, because the results were not stored yet. Again is the number of steps that
+	// may have run twice because of an earlier crash.
 	Risk  time.Duration
 	Again int
 }

@@ -8,12 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// Identity returns a hash that stays the same when the step's flow is edited, or deleted and recreated. It is derived from the
-// flow and address for a step of a Sequence or Parallel, and from the name for any other step.
-//
-// If an edit changes how often an address occurs in a flow, those steps get new identities. Otherwise the second occurrence could
-// inherit the first one's identity, and skip an event whose Idempotency-Key it has already seen. In-flight events use
-// IdentityFor.
+// Identity returns a stable ID for the step, used in idempotency keys. It hashes the step's flow and address (outside a flow, its name),
+// so it survives editing or recreating the flow. Steps that share an address get new IDs when one of them is added or removed. Without
+// that, one could inherit another's ID, and its events would look like duplicates. For an event in flight, use IdentityFor.
 func (s *Step) Identity() string { return s.identity }
 
 // Sibling returns the step with the given Identity in the same flow as s, or s if there is none.
@@ -28,12 +25,12 @@ func (s *Step) Sibling(identity string) *Step {
 	return s
 }
 
-// Exit returns the value that is mixed into Run.Scope when the answer of s leaves its flow, or "" if the answer stays inside.
-// Events of one run that reach a step by different paths, or in a loop, thus get different idempotency keys.
+// Exit returns an ID for the point at which s's answer leaves its flow, or "" if it stays inside. The ID is hashed into later idempotency
+// keys, so that reaching a step again, by another path or in a loop, gives a new key.
 func (s *Step) Exit() string { return s.exit }
 
-// IdentityFor returns the Identity that s had when an event entered the flow (way.Began), so that changing a step's address does
-// not change the event's idempotency keys. For a step added since, it returns the step's first Identity.
+// IdentityFor keeps an event's idempotency keys stable when a step's address changes. It returns the Identity that s had when the event
+// entered the flow or, for a newer step, when s was added.
 func (s *Step) IdentityFor(way Way) string {
 	r := s.row
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
@@ -42,16 +39,16 @@ func (s *Step) IdentityFor(way Way) string {
 	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
 		return identity
 	}
-	// The flow's history no longer has the version that the event entered. Recompute the identity, which is possible if the step
-	// kept its address.
+	// The event's original flow version has dropped out of the history. If the step's address is unchanged, we can still recompute its old
+	// identity.
 	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
 	return s.identity
 }
 
-// IdentityOf returns the identity of an event's intended step. The event was stored for s, but its step may since have been moved
-// or removed.
+// IdentityOf returns the Identity of the step that an event in s's log was meant for. A flow edit may since have moved or removed that
+// step.
 func (s *Step) IdentityOf(were Steps, way Way) string {
 	if to, _ := s.StepFor(were, way); to != nil {
 		return to.IdentityFor(way)
@@ -60,8 +57,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns the Identity that a step had in the given earlier flow version or, if the step was added later, its first
-// Identity. It returns "" if that is unknown. The last two arguments identify the step: a flow version and an index in it.
+// identitySince takes a step, given by flow version and number, and returns its Identity in an earlier version. For a step that did not
+// exist yet, it returns the Identity that it was added with. "" means unknown.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -90,12 +87,13 @@ func (r *row) identityAt(version Steps, number int, address string) string {
 	return r.key.identity(address, before, all)
 }
 
-// identity computes a step's Identity from its address, the number of earlier steps with that address, and the total number with it.
+// identity computes a step's Identity. Steps with the same address are told apart by how many of them come before this one, and how many
+// there are in all.
 func (k rowKey) identity(address string, before, all int) string {
 	return scope.Of(k.namespace, k.flow, strconv.FormatBool(k.filter), address, strconv.Itoa(before), strconv.Itoa(all))
 }
 
-// addIdentities sets each step's identity and exit. The reply channels must already be resolved.
+// addIdentities computes Step.Identity and Step.Exit, from which idempotency keys are derived. Resolve the reply channels first.
 func (v *View) addIdentities() {
 	type alike struct {
 		row      rowKey

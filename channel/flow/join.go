@@ -11,16 +11,16 @@ import (
 // same Join.
 type Join struct {
 	*join.Spec
-	// Host is the step under which the join's inputs are stored while they wait: the Trigger's step, or a Parallel's first
-	// branch. A Parallel's joined event continues as if it were this step's answer.
+	// Host is the step that stores the events waiting to be joined: the Trigger's step, or a Parallel's first branch. In a Parallel, the
+	// merged event is forwarded as that branch's answer.
 	Host *Step
 	// Names are the step names of a Parallel's branches, or the event types that a Trigger joins.
 	Names []string
 }
 
-// addJoins sets Step.Join for all steps that take part in a join. A Parallel's settings are read from its first branch only,
-// because the branches may disagree while a cluster updates their channels one by one. If the first branch calls no step, the
-// table lacks the Parallel's reply address, so the Parallel gets no join.
+// addJoins sets Step.Join for all steps that take part in a join. A Parallel's settings come from its first branch, because branches can
+// disagree during an update. So does its reply address. A first branch without a subscriber lacks that address, and the Parallel then gets
+// no join.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -51,7 +51,8 @@ func (v *View) addJoins() {
 	}
 }
 
-// nameDraining adds a branch of a deleted Parallel to j.Names. The name is needed because the remaining events are still joined.
+// nameDraining records the name of a deleted Parallel's branch. The Parallel's remaining events are still joined, and the merged event
+// needs the branch names.
 func (j *Join) nameDraining(branch *Step) {
 	n := min(branch.Part.Number, join.MaxSlots)
 	for len(j.Names) <= n {
@@ -60,8 +61,8 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore breaks the tie for Join.Host when two steps are both branch 0, and reports whether s wins. A step that is still in the flow
-// wins over a removed step.
+// hostsBefore reports whether s, rather than the other step, should store a join's waiting events when both are branch 0. A current step
+// wins over a removed one.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -83,7 +84,7 @@ func (s *Step) branchNames() (names []string) {
 	return names
 }
 
-// DisplayName returns the display name of the branch with the given PartName. If there is no such branch, it returns that PartName.
+// DisplayName converts a branch's name in a joined event (PartName) to the name shown to users. An unknown name is returned unchanged.
 func (j *Join) DisplayName(part string, slot int) string {
 	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
@@ -106,7 +107,8 @@ func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn(
 // JoinsAnswer reports whether the answer of s is a part of a join.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 
-// takesPart reports whether an event with these tickets is an input to the join of s, rather than its output.
+// takesPart reports whether s's answer to an event must wait to be joined. Only events with a ticket for this join do; the merged event
+// has none.
 func (s *Step) takesPart(tickets join.Tickets) bool {
 	if !s.JoinsAnswer() {
 		return false
@@ -120,13 +122,13 @@ func (s *Step) JoinSource() string {
 	return "/" + s.Channel.Namespace + "/" + cmp.Or(s.Part.Flow, s.Name)
 }
 
-// IsJoined reports whether e was made by the join that s belongs to, or once belonged to.
+// IsJoined reports whether e is the merged event produced by s's join. It works even if that join has since been removed.
 func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether the given HTTP request of s (the step call or the reply) takes the event from a Parallel's filter
-// to its branch. HTTP is used there to check an EventPolicy. The result is false if the Parallel has no join.
+// EntersBranchOverHTTP reports whether this HTTP request of s takes the event from a filter into its branch, in a Parallel with a join.
+// That hop uses HTTP when an EventPolicy must be checked.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

@@ -43,9 +43,9 @@ const (
 	ReadEarly
 	// AnswerEarly: the step's answer may be streamed to the next step before the whole answer has arrived.
 	AnswerEarly
-	// BeginEarly: a chain may start at this step while the event's record is still being written.
+	// BeginEarly lets the step receive an incoming event while that event is still being written to the log.
 	BeginEarly
-	// RunUnrecorded: a chain may continue through this step while the event's record is still being written.
+	// RunUnrecorded lets the step receive the previous step's answer while the original event is still being written to the log.
 	RunUnrecorded
 )
 
@@ -80,9 +80,9 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether an event may be handed to s without being stored in s's log. It may not if the log is ordered or has other
-// subscriptions. It may not if s is unrepeatable, because redelivering an earlier step's record would call s again. Steps that start a
-// join or answer by callback also need a stored record, from which they derive their keys.
+// aloneOnLog reports whether an event may go straight to s, skipping s's log. Ordering and other subscribers need the log. So does an
+// at-most-once step, which a redelivery at an earlier step would call again. Joins and callbacks need it too, because their keys come from
+// the stored record.
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())

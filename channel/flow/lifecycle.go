@@ -10,8 +10,8 @@ import (
 // LifecycleSources is the prefix of every lifecycle event's source.
 const LifecycleSources = "/sidestep/lifecycle/"
 
-// signatureAttribute proves that Sidestep emitted a lifecycle event. A run started by such an event emits no lifecycle events
-// itself, so a forged event could hide a run. The signature covers type and data, and so cannot be copied to another event.
+// signatureAttribute proves that a lifecycle event came from Sidestep. Runs started by lifecycle events emit none themselves, so a sender
+// could hide a run by forging one. The signature covers type and data, so it cannot be reused.
 const signatureAttribute = "sidestepsignature"
 
 func lifecycleText(e *event.Event) string {

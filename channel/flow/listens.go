@@ -15,7 +15,8 @@ type Listen struct {
 	// Filter and Attributes are the Text and Attributes of a workflow.Filter.
 	Filter     string            `json:"filter"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is zero unless the filter was removed from the workflow. It is then the time after which no run can still need the filter.
+	// Until is when a filter that was removed from the workflow expires. Older runs may need it until then. It is zero for a current
+	// filter.
 	Until time.Time `json:"until,omitzero"`
 }
 

@@ -32,7 +32,7 @@ func (f fate) then(edit []fate) (next fate) {
 	return next
 }
 
-// fatesInSequence returns the fate of each step of s, assuming that a single edit turned s into the given steps.
+// fatesInSequence works out where each step of s ended up in the given newer version, treating the difference as a single edit.
 func (s Steps) fatesInSequence(now Steps) []fate {
 	to, taken := s.match(now), make([]bool, now.Len())
 	all := make([]fate, len(to))
@@ -74,7 +74,8 @@ func (s Steps) fatesInSequence(now Steps) []fate {
 	return all
 }
 
-// fatesInParallel is like fatesInSequence, for the branches of a Parallel, where neighbours do not matter.
+// fatesInParallel works out where each branch of s ended up in the given newer version. A branch matches by address or, if its address was
+// changed, by position.
 func (s Steps) fatesInParallel(now Steps) []fate {
 	to := s.match(now)
 	all := make([]fate, len(to))

@@ -56,8 +56,8 @@ func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Sub
 	return all
 }
 
-// PausedAfter applies the rules of FollowPauses to a Sequence whose steps change from s to the given Steps. It takes and returns
-// the numbers of the paused steps.
+// PausedAfter returns which step numbers are paused after a Sequence is edited from s to the given version. A pause follows its step, and
+// a fully paused Sequence stays fully paused.
 func (s Steps) PausedAfter(paused []int, now Steps) (numbers []int) {
 	whole := s != ""
 	for n, f := range s.fatesInSequence(now) {

@@ -98,9 +98,8 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress reads from r the retry state of e at the given subscription. It returns nil if r has no retry state for that subscription. The
-// UID is not checked if the step has answered and only the reply is pending. Such a record is read by just one subscription, so a
-// different UID can only mean that the flow was deleted and recreated.
+// Progress returns the retry state that r holds for event e at the subscription with this UID, or nil. If only the reply is left to send,
+// any UID is accepted. Just one subscription reads such a record, so a new UID only means that the flow was recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {

@@ -2,11 +2,11 @@ package flow
 
 import "slices"
 
-// A delivered event is retained under the number that its step had at the time, and edits do not change that number. This file
-// determines which steps receive the event when it is replayed.
+// This file decides which steps receive a replayed event. Events are kept for replay under their step's number at delivery time, and after
+// a flow edit that number may belong to another step.
 
-// First returns the first step of s's flow, or nil. If the flow is shortened, the first step inherits the events that were kept
-// for replay under the step numbers that no longer exist.
+// First returns the first step of s's flow, or nil. When a flow is shortened, that step takes over the events that the removed positions
+// kept for replay.
 func (s *Step) First() *Step {
 	if s.row == nil {
 		return nil
@@ -14,18 +14,17 @@ func (s *Step) First() *Step {
 	return s.row.steps[0]
 }
 
-// LostPosition returns a placeholder for a step number that s's flow no longer has. Call Replayed on the placeholder to route the events
-// that were retained under that number.
+// LostPosition returns a placeholder step for a position that vanished when the flow was shortened. Events kept for replay may still refer
+// to that position. Call Replayed on the placeholder to find where they go now.
 func (s *Step) LostPosition(number int) *Step {
 	part := s.Part
 	part.Number = number
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed returns the step to which an event retained at s is replayed, or nil. The Steps argument lists the flow's steps when
-// the event was stored. The second result lists fallback steps, which get the event only if its run has no other record for them.
-//
-// If entered is set, only the event that entered the flow is replayed, to the steps that the flow now begins with.
+// Replayed decides where to replay an event that s once received, given the flow versions stored with the event. It returns the step (or
+// nil), plus fallback steps that get the event only if the run has no other event for them. Pass entered=true to replay from the flow's
+// start: only the event that entered the flow is then sent, to the current first steps.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
 	r := s.row
 	switch {
@@ -36,8 +35,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		// The flow changed while the event was in flight, so this may not be the run's first event. Replay the event only as a
-		// fallback.
+		// The flow was edited during this run, so an event stored at step 0 may not be the one that entered the flow. Replay it only if
+		// the run has no better candidate.
 		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]
 		}
@@ -49,9 +48,9 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that may have no retained events from the given flow version. Either the branch was added later, or
-// an edit shortened the Parallel and removed the branch's position. A replay sends these branches the first branch's events, since all
-// branches receive the same input.
+// withoutRecords returns the Parallel's branches that may have no events of their own to replay from the given flow version. They were
+// added later, or lost their position when the Parallel was shortened. They get the first branch's events instead, since all branches have
+// the same input.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

@@ -17,11 +17,12 @@ type Return struct {
 	// Namespace, Flow and Number locate the calling step if UID no longer exists. Older releases do not store them.
 	Namespace, Flow string
 	Number          int
-	// Scope is Run.Scope before the call. Call uniquely identifies the call. Older releases store neither.
+	// Scope saves the outer flow's Run.Scope, the basis of its idempotency keys. Call is a unique ID of this call to the nested flow.
+	// Older releases store neither.
 	Scope, Call string
 	// Way is Run.Way before the call. Older releases do not store it.
 	Way Way
-	// Carried saves the attributes that the outer flow carries, since the inner flow might drop them.
+	// Carried saves the event attributes that the outer flow passes from step to step, because the inner flow might drop them.
 	Carried []event.Attribute
 }
 
@@ -38,7 +39,7 @@ func (all Returns) Depth() int { return len(strings.Fields(string(all))) }
 func (all Returns) Push(r Return) Returns {
 	// Capitalized keys cannot collide with attribute names, which are lower case.
 	values := url.Values{"UID": {r.UID}, "Steps": {string(r.Steps)}}
-	// Store the other fields as extra values of "UID", because older releases would take any new key for an event attribute.
+	// Older releases treat any unknown key as an event attribute. So newer fields go under the existing "UID" key, as extra values.
 	values["UID"] = append(values["UID"], r.Namespace, r.Flow, strconv.Itoa(r.Number), r.Scope, r.Call, string(r.Way.appendTo(nil)))
 	for _, a := range r.Carried {
 		values.Set(a.Name, a.Value)
@@ -69,7 +70,7 @@ func (all Returns) Pop() (Return, Returns) {
 	return r, all[:max(i, 0)]
 }
 
-// Return pops the innermost Return, and also returns the Context with which the event continues in the outer flow.
+// Return leaves a nested flow. It pops the return address, and returns it with the Context for continuing in the outer flow.
 func (c Context) Return() (Return, Context) {
 	to, rest := c.Returns.Pop()
 	c.Returns, c.Run.Scope, c.Run.Round = rest, cmp.Or(to.Scope, c.Run.Scope), 0
@@ -77,8 +78,8 @@ func (c Context) Return() (Return, Context) {
 	return to, c
 }
 
-// StepOf looks up the step that called a nested flow. The outer flow may have changed since, so pass the results on to
-// Step.StepFor. The step is nil if the outer flow or the calling branch was removed.
+// StepOf finds the outer flow's step to return to when a nested flow ends, or nil if that flow or branch was removed. Pass the results to
+// Step.StepFor, which allows for edits made since the call.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
@@ -128,7 +129,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 			}
 		}
 	}
-	// Also include flows that were called only before a change, because events may still be in them.
+	// Include nested flows that only earlier versions of the outer flow called, because events may still be in them.
 	for _, c := range v.byName {
 		if len(called) > 0 && called[StepsAt(c.log)] {
 			follow(c)
@@ -137,7 +138,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 	return inner
 }
 
-// ReturnsTo reports whether an event with this Returns stack is inside a flow that one of the chosen steps called.
+// ReturnsTo reports whether an event's stack of nested flow calls includes a calling step that matches the predicate.
 func (v *View) ReturnsTo(returns Returns, chooses func(*Step) bool) bool {
 	for returns != "" {
 		var to Return

@@ -18,8 +18,8 @@ type row struct {
 	// complete is false while an edit of the flow is only partly applied.
 	complete bool
 	parallel bool
-	// past lists the flow's complete versions, newest last, including the current one if the row is complete. It is atomic
-	// because View.Recall adds older versions while the row is in use.
+	// past is the flow's version history, newest last. Half-applied edits are left out. It is atomic because View.Recall adds older
+	// versions concurrently with readers.
 	past     atomic.Pointer[[]Version]
 	recalled atomic.Pointer[time.Time]
 }
@@ -102,7 +102,8 @@ func (r *row) fill(m *members) {
 		r.steps = make([]*Step, r.sums.Len())
 		return
 	case len(subs) == 0 && isComplete(m.all):
-		// The Sequence ends at the first step that sends to the flow's reply. Any steps after that are left over from earlier edits.
+		// This Sequence was deleted, and earlier edits may have left extra steps at its end. Its real last step is the first one that
+		// sends to the flow's reply address.
 		reply := m.all[len(m.all)-1].Reply
 		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
 	}
@@ -123,7 +124,8 @@ func repliesOf(subs []*Subscription) (all Steps) {
 	return all
 }
 
-// fillWithFilters fills r with a Parallel's filters. Most filters have no address, so their branch's address helps identify them.
+// fillWithFilters lists a Parallel's filters in r. Steps are tracked across edits by address, but most filters have none. So each filter
+// also uses its branch's address.
 func (r *row) fillWithFilters(m, branches *members) {
 	var addresses []string
 	for n, s := range m.live {
@@ -199,8 +201,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter returns c with its flow's current step list filled in: c.begins for a Sequence's first channel, and c.steps for other channels. If
-// another View already uses c, enter returns an updated copy instead of modifying c.
+// enter records the flow's current version in c, so that events entering c can be tagged with it. If another View shares c, it returns an
+// updated copy instead.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

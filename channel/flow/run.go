@@ -21,22 +21,22 @@ type Run struct {
 	Source, ID string
 	// Entry uniquely identifies the run, even among runs with the same Source and ID. Late-answer links are derived from it.
 	Entry string
-	// Scope is a hash of the original event and of the flows that it has since left or is nested in. Idempotency keys are derived
-	// from it, so posting the same event again gives the same keys, while different paths to a step give different keys.
+	// Scope is the basis of the run's idempotency keys. It hashes the original event, so reposting that event gives the same keys. It also
+	// hashes the flows passed through, so reaching a step by another path gives a different key.
 	Scope string
 	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
-	// LastWait is the key of the last join or callback that the event waited for, if any. A flow edit can take an event through the same
-	// step twice. WaitKey includes LastWait, so that the second wait does not look like a duplicate. Run.Key ignores it.
+	// LastWait is the key of the event's most recent join or callback wait. It goes into the next wait's key, so that a second visit to a
+	// step (after a flow edit) is not taken for a duplicate. It does not affect idempotency keys.
 	LastWait string
 	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
-	// Redrives counts how often the event was resent after becoming a dead letter. Each time, an at-most-once call may run again.
-	// The count does not affect Run.Key.
+	// Redrives counts how often an operator resent the event from the dead letters. Each resend allows an at-most-once call to run again.
+	// The idempotency keys stay the same.
 	Redrives int
 	// UnsignedLifecycle is set if the original event had the source of a lifecycle event, but not our signature.
 	UnsignedLifecycle bool
-	// SenderReplay is set if the original event's replay attribute came from its sender. Such a run only looks like a replay.
+	// SenderReplay marks a run that only looks like a replay, because the event's sender set the replay attribute itself.
 	SenderReplay bool
 	// SenderAnswer is set if the sender put the "answer" attribute on the original event. Only an approval may set it.
 	SenderAnswer bool
@@ -66,7 +66,8 @@ func (r Run) On(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Within returns r with the given texts hashed into its Scope, which changes its idempotency keys. It resets r.Round and r.Way.
+// Within returns r with new idempotency keys, derived from the old Scope and the given strings. It also resets the callback round and the
+// flow version.
 func (r Run) Within(texts ...string) Run {
 	r.Scope, r.Round, r.Way = scope.Within(r.Scope, texts...), 0, Way{}
 	return r
@@ -78,7 +79,8 @@ func (r Run) NextRound() Run {
 	return r
 }
 
-// WaitKey returns the key for the run's next join or late-answer wait. text distinguishes it from the run's other waits.
+// WaitKey returns the key under which the run next waits for a join or a callback. The argument must tell that wait apart from the run's
+// others.
 func (r Run) WaitKey(text string) join.Key {
 	if r.LastWait == "" {
 		return join.KeyOf(r.Entry, text)

@@ -52,10 +52,9 @@ func (s *Step) ReplyOwner() string {
 // StoppedHere reports whether this process delivers nothing to the step.
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
-// Full returns an error if the step was paused automatically, either for repeated internal errors or for full dead letter storage.
-//
-// Full storage pauses neither a removed step (which has little time to drain) nor a step with a dead letter sink. A Broker does
-// not count as a sink here, because it may have no matching Trigger.
+// Full returns why the step was paused automatically (repeated internal errors, or full dead letter storage), or nil. A removed step
+// ignores full storage, because it has little time to drain. So does a step that sends its dead letters to a sink. A Broker does not count
+// as such a sink, because no Trigger may match.
 func (s *Step) Full() error {
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
@@ -63,15 +62,16 @@ func (s *Step) Full() error {
 	return s.full
 }
 
-// MayPassTo checks whether the configuration lets the answer of s skip the log of the given channel or Broker, and go straight to the next
-// step. It returns that step if so, and otherwise nil. The bool is true if the dispatcher may take this shortcut, and false if only a pod
-// that hosts both steps may. channel/internal/engine makes further checks at run time.
+// MayPassTo returns the next step if s's answer may go straight to it, without being stored in the given channel. If not, it returns nil.
+// A pod that hosts both steps may always use this shortcut; the bool says whether the dispatcher may too. The engine makes further checks
+// at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
 		return nil, false
 	}
 	if next.Channel.Namespace != s.Channel.Namespace {
-		// Store the answer. Otherwise the next step would use the concurrency and memory budget of s's namespace.
+		// Go through the log when crossing namespaces. A direct call would charge the next step's concurrency and memory to the wrong
+		// namespace.
 		return nil, false
 	}
 	if to.CarriesData() && !s.Channel.CarriesData() {
@@ -92,8 +92,8 @@ func (s *Step) NextInPod() *Subscription {
 // subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers are the Triggers that a pod may run next, each once, in any order. The list is empty unless the chain consists of
-	// one step that replies to a Broker.
+	// Followers are the Triggers whose steps a sidecar may call next without going through the Broker, each at most once and in any order.
+	// Only a one-step chain that replies to a Broker has any.
 	Followers []Follower
 	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
 	Memo atomic.Value
@@ -145,8 +145,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran converts the subscriptions that a pod ran, in order, to Steps. Pods report this order only if they chose among Triggers
-// (c.Followers). If the argument is empty, Ran returns all steps of the chain.
+// Ran returns the steps that a pod ran, in order. A pod that routed among Triggers reports which ones it ran; pass that list. An empty
+// list means the chain's own steps.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

@@ -60,8 +60,8 @@ func nameSteps(t *Table) {
 	}
 }
 
-// nameByPath names a step by its URL path alone, on two conditions: the path is unique in the flow, and the host is local or
-// shared with other steps.
+// nameByPath shortens step names to just the URL path where the host adds nothing: it is localhost, or other steps share it. The path must
+// be unique in the flow.
 func nameByPath(steps []*Subscription) {
 	type name struct {
 		short, path, host string

@@ -40,7 +40,8 @@ type Durability uint8
 const (
 	// DurableCalls stores the result of each call before the run acts on it.
 	DurableCalls Durability = iota
-	// DurableStart stores a run only when it starts, waits or has worked for a long time. A crash repeats all calls made since then.
+	// DurableStart saves a run's state only at its start, when it waits, and after long stretches of work. A crash repeats the calls since
+	// the last save.
 	DurableStart
 )
 
@@ -102,14 +103,14 @@ type Channel struct {
 	Draining bool
 	// Closed means that the channel only holds the events of a removed subscription, and refuses external events.
 	Closed bool `json:",omitempty"`
-	// Refuses, if not empty, is why the channel temporarily refuses events, such as a missing consumer group. Senders get a 503,
-	// and answers wait at their step.
+	// Refuses is the reason why the channel temporarily rejects events, such as a missing consumer group, or "". Outside senders get a
+	// 503. Answers from steps are held back until the channel accepts them.
 	Refuses string `json:",omitempty"`
 	// Moved says that other processes have moved the log to a backend that this process does not read.
 	Moved bool `json:"-"`
-	// Shared means that the log may have consumer groups that are not in Subscriptions. They may still need a record's payload,
-	// so only the periodic sweep deletes payloads. Apply a table with Shared set before creating such a group, and keep it set
-	// until the groups of all removed Subscriptions are deleted.
+	// Shared stops payloads from being deleted right after delivery, leaving them to the periodic sweep. Set it while the log may have
+	// consumer groups that are not in Subscriptions, as they may still need the payloads. That means from before such a group is created,
+	// until the groups of removed Subscriptions are deleted.
 	Shared bool
 	// Broker marks the channel of a Broker. Its events are routed to the channels that name it in their Trigger field. A Broker's
 	// channel has a single Subscription, without Subscriber or Reply, which fans out the events that match several Triggers.
@@ -146,8 +147,8 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that the name in the Step field was guessed from a Service with the same host and port. The subscriber's address is
-	// then displayed instead.
+	// SharesHost means that the step's name is only a guess, taken from a Service with the same host and port. Displays then show the
+	// subscriber's address instead.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target
@@ -165,8 +166,8 @@ type Subscription struct {
 	Policy            egress.Policy
 	// RetryOmitted means that the delivery spec sets other fields but omits retry, which disables retries. It is used for warnings.
 	RetryOmitted bool `json:"-"`
-	// Unrepeatable means that the step must not run twice for one event. The event and the intent to call are stored right before
-	// the call, and the answer right after. An unanswered or crashed call is repeated only if Policy.Retry allows it.
+	// Unrepeatable keeps a crash from silently running the step twice for one event. The event and a marker are stored right before the
+	// call, and the answer right after. A call with an unknown outcome is repeated only if Policy.Retry allows it.
 	Unrepeatable bool `json:",omitempty"`
 	// Paused: events stay in the log, and none is delivered.
 	Paused bool `json:",omitempty"`
@@ -193,8 +194,8 @@ func (s *Subscription) FullName() string {
 	return s.Namespace + "/" + s.Name
 }
 
-// Limited reports whether the step has a concurrency or rate limit. Throttled events wait in the step's own log, or in its
-// journal if the limit is per key.
+// Limited reports whether the step has a concurrency or rate limit. Throttled events wait in the step's log or, under a per-key limit, in
+// a separate journal.
 func (s *Subscription) Limited() bool {
 	return s.Subscriber != nil && s.Subscriber.Limited()
 }

@@ -68,8 +68,8 @@ func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	}
 }
 
-// count increments h, the reference count of v or of one of v's steps. If v was replaced in the meantime, inUse may have missed
-// the increment. In that case count decrements h again and returns false.
+// count takes a reference on v or one of its steps, by incrementing h. If v was replaced meanwhile, it may already count as unused. The
+// increment is then undone, and the result is false.
 func (t *Tables) count(h *Holders, v *View) bool {
 	h.n.Add(1)
 	if t.current.Load() == v {
@@ -99,8 +99,8 @@ func (t *Tables) Observed() uint64 {
 	return t.current.Load().epoch
 }
 
-// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table still in use. Only use by work that may
-// reach that channel counts.
+// ObservedOf is like Observed, but per channel ("namespace/name"). An old table counts only for the channels that its remaining users can
+// reach.
 func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,7 +136,7 @@ func (v *View) brokerOf(log string) string {
 	return ""
 }
 
-// reach is the set of channels that tasks may write to or pass through before they next load the current table.
+// reach collects the channels that deliveries in flight may still use while they work from an old table.
 type reach struct {
 	logs    map[string]bool
 	steps   map[*Step]bool

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Unapplied holds the flow versions that a program has read but not yet applied, oldest first, keyed by the log of the flow's
-// first channel. A lagging program applies only its newest table, but events need the skipped versions to find their steps.
+// Unapplied keeps the flow versions that a lagging process skips when it jumps to the newest routing table. Waiting events need those
+// versions to find their steps. The key is the flow's first channel, and versions are oldest first.
 type Unapplied map[string][]Version
 
 // Add records the versions of the flows in t.
@@ -19,8 +19,7 @@ func (u Unapplied) Add(t *Table) {
 	}
 }
 
-// Remember sets Channel.Versions for each edited flow in the new table (the second argument). It includes the versions in u that were read
-// between the two tables but never applied.
+// Remember is like the function Remember, but also records the flow versions that were skipped between the two tables.
 func (u Unapplied) Remember(former, next *Table) {
 	past, first := newRows(former, nil), firstChannels(next)
 	for key, versions := range u.upTo(next) {
@@ -35,8 +34,8 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied removes from u the versions that are obsolete now that t is applied, and all flows that are not in t. A deleted flow
-// that is still in t keeps its versions, because it may be recreated.
+// Applied is called once table t is in effect. It forgets the flow versions up to those in t, and flows that t lacks. A deleted flow that
+// is still draining keeps its versions, because it may be recreated.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
 	for key, versions := range u.upTo(t) {

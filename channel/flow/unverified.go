@@ -14,15 +14,16 @@ import (
 var ErrOtherKey = errors.New("its place in the flow was signed with another key: bring that key back (--key, or the Secret " +
 	"sidestep-signing) and redrive it. Without the key, a redrive goes on outside of any join or outer flow")
 
-// Unverified is a ContextHeader that the event needs, but that none of our keys can verify. Its content is not used. It is stored
-// again unchanged, so that it becomes valid if the key is restored.
+// Unverified preserves a context header whose signature matches none of our keys. We cannot trust it, but the event cannot be routed
+// without it. So it is stored unchanged, and works again if the key is restored.
 type Unverified struct{ header, id, source string }
 
-// signedForHeader holds the id and source that an Unverified header was signed for, if they differ from the event's. They can
-// differ because a joined event inherits the Context of its first part.
+// signedForHeader names the event (id and source) that an unverified context header was signed for, if that is not the record's event.
+// This happens in a join, where the merged event inherits the first input's context.
 const signedForHeader = "sidestep-context-for"
 
-// neededFields are the Context fields without which an event would be misrouted. The caller field is not listed: its loss is tolerable.
+// neededFields are the Context fields that an event needs for routing. An unverifiable Context without any of them is dropped, even though
+// a waiting client then gets no answer.
 var neededFields = []string{"joins", "returns", "origin", "replies"}
 
 // RecordedContext reads the Context from r, whose decoded event is e. An error explains why the Context was dropped.

@@ -9,7 +9,8 @@ import (
 // A flow remembers its versions, because an event may wait through many edits. Comparing [a, b, c] directly with [a, x, y, c]
 // does not show what became of b. The intermediate version [a, y, c] does: b's address changed to y, and x was added later.
 
-// maxVersions limits the versions remembered per flow. A forgotten version is compared directly with the current one.
+// maxVersions limits the versions remembered per flow. An event from a forgotten version finds its step by comparing that version directly
+// with the current one.
 const maxVersions = 32
 
 // Version describes the steps of a Sequence or Parallel at one time. It holds only hashes, so it cannot leak a URL's password.
@@ -50,9 +51,8 @@ func (r *row) remember(addresses []string, replies Steps) {
 	r.setVersions(append(slices.Clip(past), own))
 }
 
-// Remember compares the next table with the former one. For each edited flow, it sets Channel.Versions on the flow's first
-// channel in the next table. A Dispatcher tracks versions only in memory, so a program that persists its table calls Remember to
-// make the versions survive a restart.
+// Remember copies each edited flow's version history into the next table (Channel.Versions). Call it before saving that table to disk: the
+// Dispatcher keeps the history only in memory, and would lose it on restart.
 func Remember(former, next *Table) { Unapplied(nil).Remember(former, next) }
 
 // between returns the range of versions [from, to], or nil if the flow does not remember both in that order.
@@ -69,7 +69,7 @@ func (r *row) between(from, to Steps) []Version {
 	return nil
 }
 
-// fates traces what became of each step through all known edits between the two given versions.
+// fates maps each step of an old flow version to its position in a newer one, following all known edits in between.
 func (r *row) fates(from, to Steps) []fate {
 	edit := Steps.fatesInSequence
 	if r.parallel {
@@ -101,14 +101,13 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir finds a branch that can forward a removed branch's answer, because both have the same reply address. It returns nil if there is
-// none. The bool is false if the answer can be dropped, because the removed branch had no reply address. Both arguments come from the
-// event's record, as for StepFor.
+// Heir returns a branch that can forward a removed branch's answer, because it has the same reply address, or nil. The bool is false if
+// the removed branch had no reply address, so that its answer can be dropped. The arguments are the flow versions stored with the event.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
 	at := lastIndex(all, order)
-	// The removed branch's reply address is unknown. Use s only if it is that very branch, which is still draining.
+	// We no longer know the removed branch's reply address. The answer can be forwarded only if that branch is s itself, still draining.
 	if at < 0 || i >= all[at].Replies.Len() {
 		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
 			return s, true
@@ -186,8 +185,7 @@ func (v *View) Recall(s *Step, seen []Version) {
 			return
 		}
 	}
-	// Find the longest prefix of our history whose versions the other process has all seen. Replace that prefix with the other
-	// process's more complete list.
+	// Merge the two histories: use the other process's list for as far as it covers ours, and then append our remaining versions.
 	for n := len(own); n > 0; n-- {
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
 			r.setVersions(slices.Concat(upTo, own[n:]))

@@ -32,7 +32,8 @@ type Way struct {
 	Branch string
 }
 
-// Leaving updates w for an event that a flow edit moves away from s. In a Parallel, it records the original branch number.
+// Leaving is called when a flow edit moves an event from s to another step. In a Parallel, the result remembers the original branch
+// number.
 func (w Way) Leaving(s *Step) Way {
 	if s.Part.Parallel && w.Branch == "" {
 		w.Branch = strconv.Itoa(s.Part.Number)
@@ -98,7 +99,7 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether the flow is unchanged for an event stored for s. Both arguments come from the event's record.
+// Unedited reports whether an event in s's log was stored under the flow's current version. The arguments are the versions in its record.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -107,7 +108,7 @@ func (s *Step) Unedited(were Steps, way Way) bool {
 	return s.inRow && (were == "" || were == r.sums) && (r.parallel || way.Began == "" || way.Order() == r.sums)
 }
 
-// HasEdited reports whether v holds a different, complete version of the Sequence of s. s is a step of an older View.
+// HasEdited reports whether the Sequence of s, a step from an older View, has been edited since. A half-applied edit does not count.
 func (v *View) HasEdited(s *Step) bool {
 	r := v.rows[s.rowKey()]
 	return r != nil && r.complete && !r.parallel && r.sums != "" && s.Steps() != "" && r.sums != s.Steps()
@@ -131,8 +132,8 @@ type Place struct {
 	Way   Way
 
 	Standing Standing
-	// Redriven means that an operator resent the dead letter. If several new steps may have replaced the event's step, the event
-	// visits them all.
+	// Redriven means that an operator resent this event from the dead letters. If it is unclear which new step replaced the event's step,
+	// it then visits all candidates instead of failing.
 	Redriven bool
 	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
@@ -154,8 +155,8 @@ type Turn struct {
 // StepLeftOut reports that an event skipped a step that was removed from its flow. Hop.Subscription is where the event was at the time.
 const StepLeftOut Halt = "left-out"
 
-// WayEnded reports that a step's answer was not forwarded: the flow has changed, and now has neither a further step for the event
-// nor a reply address. Any reply address that the step had when it was called is ignored.
+// WayEnded reports that a step's answer was dropped, because the flow was edited and now has no next step and no reply address. The reply
+// address from before the edit is not used.
 const WayEnded Halt = "way-ended"
 
 // Errors of View.Turn.
@@ -176,8 +177,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// The steps were reordered. Returning Same=false stores the event again, so that it still follows the new step order after a
-			// crash. Ordered channels skip this, because storing again would break per-key ordering.
+			// The flow's steps were reordered. Have the event stored again (Same=false), so that its switch to the new order survives a
+			// crash. On an ordered channel we cannot, because later events would overtake it.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
@@ -212,16 +213,16 @@ func (v *View) Turn(p Place) (Turn, error) {
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// Do not switch the event to our version of the flow if the event's version may be newer. Steps that look removed could then
-	// be new steps that we have not seen yet.
+	// If we do not know the event's flow version, it may be newer than ours, and steps that look removed may really be new. Keep the event
+	// on its own version then.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
-	// It is unclear which new steps replace a step that the event has yet to visit. A redriven event visits all the candidates;
-	// any other event fails.
+	// An edit replaced one of the event's remaining steps, and we cannot tell by which new step. Fail the event. If an operator has resent
+	// it, visit all the candidates.
 	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }):
 		if !p.Redriven {
 			return Turn{}, ErrStepUnclear
@@ -235,8 +236,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved looks at the steps that an event has passed and that were later removed. It returns the current numbers of the steps that
-// came before them in any version since. The event counts as having passed those steps too.
+// beforeRemoved keeps an event from moving backwards when a step that it has passed is removed. Any step that preceded the removed one, in
+// the event's flow version or a later one, counts as passed too. It returns those steps' current numbers.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil
@@ -301,8 +302,8 @@ func numbersOf(fates []fate) (all []int) {
 	return all
 }
 
-// locate returns the flow version whose order an event follows, and the index of the event's step in that version. known is false
-// if neither the record nor the Way identifies a version.
+// locate returns the flow version that an event follows, and the event's step number in that version. The bool is false if the version is
+// unknown.
 func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bool) {
 	n := s.Part.Number
 	if were == "" {
@@ -313,7 +314,8 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	}
 	switch order = way.Order(); {
 	case order == "" || order == were || r.parallel:
-	// Step.Home moved the event to step 0, and removed the passed steps from the record's list.
+	// After a flow edit, the event was parked in step 0's log (see Step.Home). Its record lists only the steps still ahead, so count from
+	// the end.
 	case n == 0 && strings.HasSuffix(string(order), string(were)):
 		return order, order.Len() - were.Len(), true
 	default:

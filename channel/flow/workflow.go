@@ -21,7 +21,8 @@ type Workflow struct {
 	Listens []Listen `json:",omitempty"`
 	// Targets are the steps and flows that "call: event" may name.
 	Targets map[string]Destination `json:",omitempty"`
-	// Unrepeatable lists, sorted, the Targets that are called at most once, regardless of their tasks' settings.
+	// Unrepeatable is the sorted list of Targets that must be called at most once. It overrides the settings of the workflow tasks that
+	// call them.
 	Unrepeatable []string `json:",omitempty"`
 	// Refusals holds the reasons why the Broker or a target refuses this workflow's events, keyed by channel ("namespace/name").
 	Refusals map[string]string `json:",omitempty"`
@@ -39,8 +40,8 @@ func (c *Channel) IsWorkflow() bool {
 	return len(c.Subscriptions) > 0 && c.Subscriptions[0].Workflow != nil
 }
 
-// WorkflowID returns the $workflow.id of a run at s, or "" if s is not a workflow. The method is on Subscription rather than
-// Step, because a removed workflow's Step is either missing or in a different channel.
+// WorkflowID returns a run's $workflow.id, or "" if s is not a workflow. It uses only the Subscription, so that it still works after the
+// workflow is removed.
 func (s *Subscription) WorkflowID(r Run) string {
 	if s == nil || s.Workflow == nil {
 		return ""
@@ -48,8 +49,8 @@ func (s *Subscription) WorkflowID(r Run) string {
 	return r.Key(scope.Of(s.FullName(), s.Name), "")
 }
 
-// AnswerSubject returns the subject attribute for a workflow's answer to e. It is the run's id by default. If c or an outer flow
-// is configured to carry the subject along (Channel.Carry), that subject is used instead.
+// AnswerSubject returns the subject attribute for a workflow's answer to e. If this or an outer flow passes the subject on
+// (Channel.Carry), the answer keeps it. The default is the run's id.
 func AnswerSubject(c *Channel, e *event.Event) string {
 	subject := new(event.Event).Inherit(e, c.Carry).Get("subject")
 	for outer := ContextIn(e).Returns; subject == "" && outer != ""; {
@@ -84,7 +85,7 @@ func (s *Signer) StoreRun(c *Channel, e *event.Event, state []byte) *event.Event
 	return stored.With(event.Attribute{Name: sealAttribute, Value: base64.RawURLEncoding.EncodeToString(s.sign(e, sealedText(c, stored)))})
 }
 
-// IsStoredRun reports whether StoreRun has made e for this channel, with one of our keys.
+// IsStoredRun reports whether e is a saved workflow run of this channel, by verifying the signature that StoreRun added.
 func (s *Signer) IsStoredRun(c *Channel, e *event.Event) bool {
 	seal, err := base64.RawURLEncoding.DecodeString(e.Get(sealAttribute))
 	return err == nil && s.signed(seal, e, sealedText(c, e))

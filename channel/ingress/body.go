@@ -138,7 +138,8 @@ func (b *body) fill() error {
 			copy(grown, b.bytes)
 			b.bytes = grown
 		}
-		// Read at most one byte past the limit: on a chunked body, net/http blocks until the buffer is full.
+		// One byte past the limit is enough to detect an oversized body. Do not ask for more: on a chunked body, net/http waits until it
+		// can fill the whole slice.
 		n, err := b.from.Read(b.bytes[len(b.bytes):min(cap(b.bytes), b.maxInMemory+1)])
 		b.bytes = b.bytes[:len(b.bytes)+n]
 		if len(b.bytes) > b.maxInMemory {

@@ -68,8 +68,8 @@ func preferredWait(header string) time.Duration {
 	return -1
 }
 
-// wishForAnswer checks whether the client wants the flow's answer and can get it. If the client cannot, "Prefer: wait" is ignored
-// and the 202 explains why. But if it sent a token, the request is refused, because the client would poll for the answer in vain.
+// wishForAnswer checks whether the client asks for the flow's answer. If no answer can be given, "Prefer: wait" is ignored, and the 202
+// says why. A request with a token is rejected instead, because its client would poll in vain.
 func (x *exchange) wishForAnswer() (w wish, err error) {
 	if w, err = wishOf(x.request); err != nil || !w.any() {
 		return w, err

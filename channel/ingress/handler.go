@@ -162,7 +162,7 @@ func (a *answer) body() string {
 
 const allowed = http.MethodPost + ", " + http.MethodOptions
 
-// drained is the size of the largest refused body that both servers read and discard in order to reuse the connection.
+// drained is the most that we read and discard of a rejected request's body, to keep its connection reusable.
 const drained = 64 << 10
 
 // exchange holds the state of one request in the Handler.
@@ -316,7 +316,8 @@ func (x *exchange) findChannel() error {
 	return err
 }
 
-// measure reports whether e's data belongs in the payload store, and fails if the rest is too large for a log record.
+// measure reports whether e's data is large enough to go to the payload store. It fails if what remains of the event exceeds a log
+// record's size limit.
 func (x *exchange) measure(e *event.Event, dataUnread bool) (large bool, _ error) {
 	size, large := event.RecordSize(e), x.Payloads != nil && (dataUnread || len(e.Data) > x.Payloads.Threshold())
 	if large {

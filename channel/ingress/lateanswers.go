@@ -246,8 +246,8 @@ func linkRequestOf(query string) (want linkRequest, err error) {
 	return want, nil
 }
 
-// meantParameter returns the known query parameter of which the given name is probably a typo, or "". If a typo of "failed" were
-// ignored, a failure would count as a success. The edit distance is at most 1, because 2 would take "mailid" for "failed".
+// meantParameter returns the query parameter that name probably misspells, or "". Typos matter: ignoring a misspelled "failed" would turn
+// a failure into a success. Only one letter may differ, so that "mailid" does not match "failed".
 func meantParameter(name, value string) string {
 	name = strings.ToLower(name)
 	if name == "fail" || name == "failure" || name == "error" && value != "" {

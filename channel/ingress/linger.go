@@ -17,8 +17,8 @@ const (
 	lingerPause = time.Second // idle timeout while discarding input
 )
 
-// lingering counts the connections that fasthttp has released but that are still open. They belong to refused clients, and to
-// requests that wait a long time for an answer.
+// lingering counts the connections that we keep open after fasthttp is done with them: to drain a rejected upload, or to wait for a slow
+// flow's answer.
 type lingering struct{ conns sync.WaitGroup }
 
 // linger makes Close drain the client's input first. It must be called from the goroutine that serves the connection.

@@ -56,7 +56,8 @@ func WithLinks(events http.Handler, prefix string, links http.Handler) http.Hand
 	})
 }
 
-// publicPath may precede the path of a payload URL. The public address (dispatch.answerURL) forwards only paths with this prefix.
+// publicPath is an optional prefix of payload URLs. Links via the public address (dispatch.answerURL) need it, because only paths with
+// this prefix are forwarded from there.
 var publicPath = strings.TrimSuffix(channel.LateAnswerPath, "/")
 
 func asksForLink(method, path, prefix string) bool {
@@ -82,7 +83,7 @@ func (l *links) take(ctx *fasthttp.RequestCtx) bool {
 	if l == nil || !asksForLink(view(ctx.Method()), (*fastRequest)(ctx).Path(), l.prefix) {
 		return false
 	}
-	// A request with a body cannot be handed over, as fasthttp may have read part of it. Valid link requests have no body.
+	// Keep a request with a body in fasthttp, which may already have read part of that body. A valid link request has none anyway.
 	if n := ctx.Request.Header.ContentLength(); n > 0 || n == chunked {
 		return false
 	}

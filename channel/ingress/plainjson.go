@@ -83,8 +83,8 @@ func checkNoCoding(coding string) error {
 	return nil
 }
 
-// jsonEvent converts JSON data to UTF-8 and wraps it in an event. data is nil for a large body that is still unread; such a body
-// is not converted. id must be escaped as for the ce-id header; if it is empty, a random id is used.
+// jsonEvent converts a JSON body to UTF-8 and wraps it in an event. For a large body that is still unread, pass nil; it is not converted.
+// The id must be escaped like a ce-id header, or be empty to get a random one.
 func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
 	if err := checkNoCoding(x.request.Field("Content-Encoding")); err != nil {
 		return nil, err

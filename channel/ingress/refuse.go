@@ -60,7 +60,7 @@ func quotaSpent(whose, but string) refusal {
 // refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
-	// A cancelled context normally means that the client disconnected. But aborting the read ourselves (r.cut) cancels it too.
+	// A cancelled context means that the client disconnected, unless we cancelled it ourselves by aborting the upload (r.cut).
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}

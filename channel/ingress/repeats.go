@@ -13,7 +13,8 @@ import (
 // RepeatHeader is set to "true" in the response to a duplicate event, which does not start a new run.
 const RepeatHeader = "Sidestep-Repeat"
 
-// sender returns the issuer and subject of the request's bearer token, or "". Where a token is required, Admit has verified it.
+// sender identifies who posted the event, by the bearer token's issuer and subject, or returns "". It does not verify the token: Admit has
+// done that if the channel requires one.
 func (x *exchange) sender() string {
 	if x.Admit == nil || !x.channel.Deduplicates() {
 		return ""
@@ -33,8 +34,8 @@ var askAgain = refusal{
 	text: "the event is stored, but the payload store is unavailable: send it again for the answer, and it still runs once",
 }
 
-// afterStoring lets the client wait for the original run's answer if the posted event was a duplicate. r and err are the results
-// of Accept. If afterStoring returns an error, the event is stored, but the client cannot get the answer.
+// afterStoring takes the results of Accept. If the event was a duplicate, it makes the client wait for the original run's answer. An error
+// means that the event is stored, but this client cannot get its answer.
 func (x *exchange) afterStoring(r *channel.Repeat, err error) error {
 	x.repeat = r != nil
 	switch {

@@ -44,9 +44,9 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 	}
 }
 
-// unlessBehindApproval returns c, or a 404 if an outside sender would bypass an approval step by posting to c. The status is 404, as for
-// closed channels, so that a sending dispatcher whose table is stale will retry. The flow's own requests are let through: they carry a
-// context header, whose signature withContext verifies later.
+// unlessBehindApproval stops outside senders from skipping an approval step by posting to a later channel. It returns a 404, which a
+// dispatcher with a stale table will retry. The flow's own requests pass, recognized by their context header. Its signature is verified
+// later, in withContext.
 func unlessBehindApproval(v *channel.View, c *channel.Channel, r request) (*channel.Channel, error) {
 	if v.BehindApproval(c) && r.Field(flow.ContextHeader) == "" {
 		return nil, refusal{

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits under the key "name" until a run listens for it. A filter may store one event under
-// several keys, and "usual" must be the first of them. Delivery is always recorded under that first key, so that the event is delivered
-// only once.
+// EventPart returns the part for an event that waits under the key "name" until a run listens for it. One event may wait under several
+// keys, yet must be delivered only once. So pass the first of its keys as "usual", under which the delivery is always recorded.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
@@ -24,8 +23,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. It does not use p.ID, which is
-// also recorded when the event expires undelivered. A sender's retry of an expired event would then look delivered.
+// delivery returns the key and ID under which the journal remembers that event p reached a run. This needs an ID of its own, because p.ID
+// is also remembered when the event expires undelivered. With p.ID, resending an expired event would be taken for a duplicate.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
@@ -60,7 +59,8 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 // Overdue returns the key under which k's events are kept after their deadline. Only redriven runs listen to that key.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
-// AsOverdue returns a copy of an expired event's part, with Late set and the given new deadline. p may have EventRole or LetterRole.
+// AsOverdue returns a copy of p that keeps an expired event until the given time, in case a dead-lettered run is redriven. The part must
+// have EventRole or LetterRole.
 func (p Part) AsOverdue(until time.Time) Part {
 	if p.Role == EventRole {
 		p.Key = p.Key.Overdue()

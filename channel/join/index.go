@@ -21,8 +21,8 @@ const (
 	// Consumed parts are remembered, within these limits on age and number, so that duplicates can be recognised.
 	rememberFor   = 10 * time.Minute
 	maxRemembered = 250_000
-	// grace is the extra wait for a part whose deadline passed while no process was serving the join. It gives the broker time to
-	// redeliver the records with the other parts.
+	// grace extends a deadline that passed while no process was running the join. The missing events may have arrived in time, and the
+	// broker needs a moment to redeliver them.
 	grace = 15 * time.Second
 )
 
@@ -76,8 +76,8 @@ type index struct {
 	ended map[ref]bool
 	order []endedAt // the entries of ended, oldest first
 	ends  uint64    // total number of parts ever added to order
-	// unmarked holds consumed parts that were appended again after their "consumed" marker. Trim writes a new marker for each.
-	// Otherwise the old marker would be trimmed first, and the duplicate would count as waiting after a restart.
+	// unmarked holds parts whose duplicate was appended to the journal after their "consumed" marker. That marker will be trimmed before
+	// the duplicate, which would then look unprocessed after a restart. So Trim writes a new marker for each.
 	unmarked map[ref]struct{}
 }
 
@@ -127,7 +127,7 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 	if c := x.leases[p.Key]; c != nil {
 		leased = c.parts
 	}
-	// Do not count leased parts. They are first in the key's list, and are about to be consumed.
+	// Start below zero to skip the leased parts, which come first and are about to be removed.
 	parts, slotTaken := -len(leased), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
@@ -150,7 +150,7 @@ func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	// Do this for a duplicate too, so that the newest copy of a run decides which events the run listens for.
+	// Register the events that the run listens for. Do so even if the run is already in the index, because its newest copy decides.
 	if p.Role == RunRole {
 		x.listen(h, p)
 	}
@@ -266,8 +266,8 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the parts with the given ids from key k, and remembers them as consumed. The key's other parts keep waiting. seen
-// is true if the caller read the "consumed" record from the journal, and false if the caller has just written that record.
+// end removes the given parts from key k, and remembers them as consumed. The key's other parts keep waiting. It is called when a
+// "consumed" marker is written to the journal (seen=false), and when one is read from there (seen=true).
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}

@@ -17,7 +17,7 @@ import (
 // trimmed it. The Journal must be reopened.
 var ErrMoved = errors.New("the journal of a join has moved")
 
-// Appended records are cached until CatchUp reads them back. Exceeding either limit triggers a CatchUp.
+// These limit the appended records that stay in memory until read back. Exceeding either forces that read (CatchUp).
 const (
 	unreadBytes   = 8 << 20
 	unreadRecords = 8192
@@ -152,8 +152,8 @@ func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	return j.x.used > parts, true
 }
 
-// Behind reports whether CatchUp is needed: either this process has not yet read back its own appends, or a key is due. A due key needs a
-// fresh read because another process may already have handled it.
+// Behind reports whether the caller should call CatchUp to read the journal's newest records. It should after our own appends. It also
+// should before a due key is processed, because another process may have handled that key already.
 func (j *Journal) Behind() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -161,8 +161,8 @@ func (j *Journal) Behind() bool {
 	return j.unread.records > 0 || j.moved || j.x.isDue(time.Now())
 }
 
-// Add adds part p, whose record is r. If p ends its key's wait, Add returns the Claim and does not store r. Otherwise a nil error
-// means that r is stored durably, or that p was already consumed.
+// Add adds part p, whose record is r. If p ends the wait, r is not stored, and the caller gets a Claim to process all the parts. A result
+// of (nil, nil) means that r is safely stored, or that p is a duplicate of a part already consumed.
 func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, error) {
 	j.mu.Lock()
 	c, ended := j.add(p, r)
@@ -235,7 +235,7 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	return err
 }
 
-// Next leases a key that was due by the given time, or returns nil. CatchUp must have been called since that time.
+// Next leases a key that was due by the given time, or returns nil. First call CatchUp, no earlier than that time.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -253,8 +253,8 @@ func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	return j.mark(ctx, c, c.parts[0].id.once())
 }
 
-// mark records in the journal that c's parts are consumed, and removes them from the index. If "closes" is set, it also marks the key as
-// finished, so that parts that arrive afterwards count as late.
+// mark writes a journal record that says that c's parts are used up, and removes them from the index. Set "closes" if the key's join is
+// over for good, so that further parts for it count as late.
 func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
 	if closes {
@@ -321,8 +321,8 @@ func (j *Journal) EndByHand(k Key, r Reason) bool {
 	return j.x.endByHand(k, r)
 }
 
-// Each calls show() once for each waiting key, roughly in arrival order, until show() returns false. A key is skipped if want()
-// is false for all its parts.
+// Each calls show once for every key that has a waiting part accepted by want. Keys come roughly in arrival order. It stops when show
+// returns false.
 func (j *Journal) Each(ctx context.Context, want func(*Part, *backend.Record) bool, show func(Key) bool) error {
 	if err := j.CatchUp(ctx); err != nil {
 		return err

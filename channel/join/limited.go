@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Events and runs that are throttled by a limit wait in the journal as parts, because the journal can find one part among
-// millions in constant time. The caller decides when the wait ends. A part's limit queues are listed in a separate header, so
-// that older releases can still parse the part.
+// Events and runs that wait for a rate or concurrency limit are stored in the journal, because it can fetch any one of millions in
+// constant time. The journal's user decides when such a wait ends. The names of the limits go in a header of their own, so that older
+// releases can still parse the main header.
 const (
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"
@@ -30,14 +30,14 @@ func LimitedPart(k Key, id string, now time.Time, lines string) Part {
 	return p
 }
 
-// WaitIn makes p also wait in the given limit queues. It sets a default Deadline if p has none.
+// WaitIn marks p as also waiting for a permit, in the limiter queues that "lines" encodes.
 func (p *Part) WaitIn(lines string) {
 	if p.Name, p.Lines = limitedName, lines; p.Deadline.IsZero() {
 		p.Deadline = p.Since.Add(limitedWait)
 	}
 }
 
-// IsLimited reports whether p waits for a limit. It does not check p.Lines, because an older release may have dropped that field.
+// IsLimited reports whether p waits for a rate or concurrency limit. It cannot rely on p.Lines, which older releases drop.
 func (p *Part) IsLimited() bool { return p.Role != "" && p.Name == limitedName }
 
 // Headers returns the record headers that encode p: p.Header(), plus one for p.Lines if that is set.
@@ -58,7 +58,7 @@ func linesOf(r *backend.Record) string {
 // LimitedEvent returns the ID of the lease's first part, and reports whether that part has LimitedRole.
 func (c *Claim) LimitedEvent() (ID, bool) { return c.parts[0].id, c.parts[0].id == limitedID }
 
-// Limited counts the keys that wait because of a limit, and the throttled parts, whether waiting or leased.
+// Limited counts the keys and parts held back by a rate or concurrency limit. Leased parts count too.
 func (j *Journal) Limited() (keys, parts int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -83,8 +83,8 @@ func (x *index) has(k Key, id ID) bool {
 	return x.find(k, id) != 0
 }
 
-// Wake ends a part's wait early, and returns a lease on its key. It returns nil if the part is not waiting or the key is already
-// leased. The result "later" tells the caller to retry once the existing lease has ended.
+// Wake ends a part's wait before its deadline, and returns a lease on its key. It returns nil if the part is not there. It returns nil
+// with later=true if another task holds the lease, and the caller should then try again.
 func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -39,15 +39,15 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		// The value true means: if a leftover record of this part turns up, mark it as consumed again (see index.unmarked).
+		// Remember the part as consumed. With true, a duplicate in the journal gets a new marker (see index.unmarked).
 		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so that a consumed part reaches
-// the memo before being trimmed from the journal. Only Trim calls memorize.
+// memorize saves the list of recently consumed parts to j.Memo, so that duplicates are still recognized after a restart. The journal
+// itself forgets such a part after "linger", so the list is saved twice in that time. Only Trim calls memorize.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return

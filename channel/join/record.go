@@ -23,8 +23,8 @@ const (
 	partHeader   = "sidestep-join-part"
 	markerHeader = "sidestep-join-mark"
 	partFields   = 10
-	// workflowPartFields is the number of header fields if the part has a Role or Keys. The extras are Role, Keys and Since's
-	// nanoseconds.
+	// workflowPartFields is the number of fields in the header of a workflow's part. The three extra fields are Role, Keys, and the
+	// nanoseconds of Since.
 	workflowPartFields = partFields + 3
 
 	// maxText limits a part's Subject, Name and Reason, in bytes.
@@ -60,7 +60,7 @@ func ParseKey(text string) (k Key, ok bool) {
 // bits), the number of slots (7), whether the key is single-use (1), and a hash.
 type ID uint64
 
-// closed is a pseudo-ID that no part has. Listing it as consumed records that a single-use key is finished.
+// closed is a special ID that no real part has. Marking it as consumed records that the key's join is over for good.
 const closed ID = 0
 
 const onceBit ID = 1 << 15
@@ -84,7 +84,8 @@ func (id ID) Slot() int { return int(id & 0xff) }
 // Slots returns the number of branches or types in the part's join.
 func (id ID) Slots() int { return int(id >> 8 & 0x7f) }
 
-// once reports whether the part's key is joined only once, like the key of an event that entered a Parallel.
+// once reports whether the part's key is single-use, so that no new join starts under it after the first has ended. That is the case for a
+// Parallel.
 func (id ID) once() bool { return id&onceBit != 0 }
 
 func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSlots }
@@ -108,16 +109,16 @@ type Part struct {
 	ID  ID
 	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late means that the join may already have ended without this part. A key that has only such parts is passed on only if they make a
-	// complete join.
+	// Late means that the join may already have ended without this part. If all of a key's parts are late, they are delivered only as a
+	// complete set, never as a partial result.
 	Late    bool
 	Outcome Outcome
 	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.
 	Subject string
 	// Name is the name of the branch's step, or the event type. Reason is why the branch failed.
 	Name, Reason string
-	// Role and Keys are used by workflows. For a run, Keys lists the keys that the run listens to. For an answer or event, Keys
-	// identifies the intended wait. For an AnswerPart, Keys is the destination mailbox.
+	// Role says what the part is to a workflow, and the meaning of Keys depends on it. A run lists the event keys that it listens for. An
+	// answer or event names the wait that it is for. A callback answer (AnswerPart) names the mailbox that it must go to.
 	Role Role
 	Keys Keys
 	// Lines names the limit queues in which the part waits; see WaitIn.

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// At most (memory budget / bytesPerPart) parts may wait, which is 4,194,304 parts by default. The parts are not charged to
-	// the budget itself, because they could then use up the memory needed to read the events that they wait for.
+	// bytesPerPart sets how many events may wait in joins: the memory budget divided by this, or 4,194,304 by default. Waiting events are
+	// not actually charged to the budget. If they were, they could leave no memory for reading the events that they wait for.
 	bytesPerPart = 64
 	// minParts is how many parts may wait, however small the budget is.
 	minParts = 100_000
@@ -79,8 +79,8 @@ func (s *share) leave() {
 	}
 }
 
-// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. A namespace may hold only as many
-// parts as remain free, so that capacity is always left for other namespaces.
+// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. To leave room for others, a namespace must
+// stop once it uses as much of the capacity as is still free.
 func (s *share) hasRoom(budget int64) bool {
 	return s.namespace.waiting.Load() < max(budget/bytesPerPart, minParts)-s.room.waiting.Load()
 }

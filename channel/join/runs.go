@@ -75,8 +75,8 @@ func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) P
 	}
 }
 
-// PartFor returns the part for an answer or event, to be stored under the key k. The name says which of the run's waits the part
-// is for. The source and id distinguish the part from others for the same wait.
+// PartFor returns the part that carries an answer or event to a workflow run, to be stored under the key k. A run can wait for several
+// things, and "name" says which one this is. The source and id tell apart several parts with the same name.
 func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Time) Part {
 	return Part{
 		Key: k, ID: newID(1, 2, name.String(), source, id), Since: sent, Deadline: until, Outcome: Arrived,
@@ -84,7 +84,8 @@ func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Tim
 	}
 }
 
-// listener is a run that listens to an event key. A key's listeners form a linked list, because there may be a million of them.
+// listener is a workflow run that waits for events with a given key. One key may have a million listeners, so they form a doubly linked
+// list, from which removal is cheap.
 type listener struct {
 	event, mailbox Key
 	before, after  *listener
@@ -143,13 +144,13 @@ func (x *index) stopListening(h handle) {
 	}
 }
 
-// mustTake reports whether p must be accepted even if the journal is full, because losing p would leave a run waiting. "others" is the
-// number of parts that p.Key already has.
+// mustTake reports whether to accept p although the journal is full. That is the case if a waiting workflow run depends on p to continue.
+// Pass the number of parts already under p.Key as "others".
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	// Accept a woken run that starts to wait again, because its new part only replaces its old, leased part.
+	// A leased key means that this run was just woken and now waits again. Its new entry replaces its old one, and so needs no extra room.
 	case RunRole:
 		return x.leases[p.Key] != nil
 	case LetterRole:
@@ -183,8 +184,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen extends lease c to the parts that have arrived under c's key since the lease was taken. If c holds a run, and events are
-// still on their way to that run's mailbox, Widen does nothing and returns false.
+// Widen adds to lease c the parts that have arrived under its key since the lease was taken. It does nothing and returns false if it is
+// too early, because events for the leased workflow run are still on their way to its mailbox.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Survey works out which parts of a journal are waiting, without opening it as a Journal. In journal order, pass every record to
-// SeeMark, and the parts of interest to SeePart. The zero value is ready to use.
+// Survey finds the parts that still wait in a journal, for readers that do not open it as a Journal. Read the log in order, and pass every
+// record to SeeMark. Also pass the parts that you care about to SeePart. The zero value is ready to use.
 type Survey struct {
 	parts map[Key][]ID
 	ended map[ref]struct{}
@@ -27,8 +27,8 @@ func (s *Survey) SeeMark(r *backend.Record) bool {
 	return ok
 }
 
-// SeePart records a part, and reports whether it should be counted as one more waiting run. It returns false for duplicates,
-// answers, events in a mailbox, and all but the first branch of a Parallel.
+// SeePart records a part, and reports whether it stands for a waiting run that has not been counted yet. A Parallel's branches count once
+// in all. Duplicates do not count, nor do answers and events that are addressed to a run.
 func (s *Survey) SeePart(p *Part) bool {
 	if s.parts == nil {
 		s.parts = make(map[Key][]ID)
@@ -80,7 +80,8 @@ func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for i := range staying {
-		// Restore the first node's own deadline. The node currently holds the key's earliest deadline, or 0 if the key was complete.
+		// A key's first node stores the due time of the whole key, which may come from a part that is now gone. Reset it to the node's own
+		// deadline.
 		if h := j.x.find(k, staying[i].ID); h != 0 && h == j.x.first(k) && j.x.find(k, gone[0].ID) != 0 {
 			j.x.at(h).due = j.x.tickAfter(staying[i].Deadline)
 		}

@@ -35,8 +35,8 @@ const (
 	relocate         // the record's part is still waiting, and is moved to the end of the journal
 )
 
-// Trim acks the obsolete records at the front of the journal. Records that list consumed parts are kept for the given duration.
-// If nothing can have become obsolete, Trim does not contact the backend. Calls must not overlap.
+// Trim acks the obsolete records at the front of the journal. A marker that lists consumed parts becomes obsolete only after "linger".
+// Trim does not contact the backend if there can be nothing to do. Calls must not overlap.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	j.memorize(ctx, linger)
 	j.mu.Lock()
@@ -87,8 +87,8 @@ func (j *Journal) markAgain(ctx context.Context, parts []ref) error {
 	return j.CatchUp(ctx)
 }
 
-// settleFront acks up to the given number of records, and returns the verdict that made it stop. It subscribes only for the
-// duration of the call, because a move to another backend must be able to consume the records.
+// settleFront acks up to "limit" of the journal's oldest records, and returns why it stopped. It unsubscribes before returning, because an
+// open subscription would keep the records from being moved to another backend.
 func (j *Journal) settleFront(ctx context.Context, group string, limit int64, linger time.Duration, compact bool) (_ verdict, err error) {
 	sub, err := j.Backend.Subscribe(ctx, j.Log, group, backend.Options{Window: trimWindow})
 	if err != nil {
@@ -118,8 +118,8 @@ func (j *Journal) settleFront(ctx context.Context, group string, limit int64, li
 	return notYet, nil // the limit is reached; notYet makes the next Trim check for more records
 }
 
-// judge decides what Trim does with a record. If the verdict is relocate, it caches the record, so that the part can still be
-// read after its old copy is acked.
+// judge decides whether Trim acks a record, keeps it, or copies it to the end of the journal (relocate). A record to be copied is also
+// cached, so that it stays readable once the original is acked.
 func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -26,7 +26,7 @@ type Piece struct {
 	Part
 	// Event is the part's event, or nil if the part is missing. The joined event includes it only if the Outcome is Arrived.
 	Event *event.Event
-	// Branches identifies the branches that the Parallel had for this part, in the format of flow.Steps. It is "" if unknown.
+	// Branches lists the Parallel's branches as they were when this part was produced, in the format of flow.Steps. It is "" if unknown.
 	Branches string
 	// Data yields the data of an Event that has a Payload. The caller sets it before Whole.Data.
 	Data io.Reader

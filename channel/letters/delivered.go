@@ -67,8 +67,8 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition regroups side logs by the step that first retained their events. This separates a step's own events from events that it
-// inherited from removed steps.
+// byPosition splits each step's replay logs by the step that originally received the events. One step can hold events of several, because
+// it inherits the logs of removed steps.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -82,7 +82,7 @@ func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	return all
 }
 
-// retainingSteps returns the flows with selected steps, and an empty deliveredLog for each step with Retain, keyed by UID.
+// retainingSteps returns the flows that c selects, and an empty deliveredLog, by UID, for every step that keeps events for replay.
 func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliveredFlow, logs map[string]*deliveredLog) {
 	v := st.Tables.Hold()
 	defer v.Release()
@@ -116,7 +116,7 @@ func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliver
 	return v, slices.DeleteFunc(flows, func(f *deliveredFlow) bool { return len(f.chosen) == 0 }), logs
 }
 
-// isEdited reports whether a flow was edited, according to its version history or the oldest retained event of each step.
+// isEdited reports whether a flow's steps have changed, as far as its version history and retained events show.
 func (st *Store) isEdited(ctx context.Context, v *flow.View, f *deliveredFlow) (bool, error) {
 	s := f.chosen[0]
 	if s.Steps() == "" {
@@ -198,9 +198,9 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// A fallback record (standsIn) is replayed only if its run has no regular record for the step. Pass 1 replays the regular records, and
-	// collects the few runs that have fallbacks. Pass 2 removes the runs with a regular record from that set. Pass 3 replays the fallbacks
-	// of the remaining runs.
+	// A record with standsIn is a substitute, used only if the step has no record of its own for that run. Substitutes are few, so we
+	// track only their runs, in three passes. First replay the regular records, and note the runs with substitutes. Then cross off the
+	// runs that have a regular record. Last, replay the remaining substitutes.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {

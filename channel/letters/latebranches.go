@@ -16,13 +16,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// A join that times out leaves a dead letter with the parts received so far. Each branch that answers later leaves another dead
-// letter, also a joined event, in the same log. A redrive fills the gaps in the first letter with the parts from the later letters.
+// This file lets a redrive complete a join that timed out. The timeout leaves a dead letter with the answers received so far. Each branch
+// that answers later leaves its own dead letter in the same log. The redrive merges those later answers into the first letter.
 
 // maxRejoined limits the total data of the dead letters that are merged into one event, because the merge happens in memory.
 const maxRejoined = 16 << 20
 
-// lateBranches indexes the selected dead letters of one log that hold answers which arrived after their join had timed out.
+// lateBranches tracks, during a redrive, the answers that reached their join after it had timed out. Each such answer is a dead letter of
+// its own.
 type lateBranches struct {
 	of     map[string][]lateLetter   // by the key of their join
 	joined map[backend.Position]bool // the letters that were redriven as part of another letter

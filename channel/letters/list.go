@@ -63,11 +63,11 @@ type Letter struct {
 	Cause  flow.Cause
 	// Answered means that the step has run, and its answer could not be delivered.
 	Answered bool
-	// InJoin means that the event is in a branch that has reported its failure to a join. A redrive runs the branch again, but
-	// the answer is joined only if the join is still waiting for another branch.
+	// InJoin means that the event failed in a branch of a join, and the join has been told. A redrive runs the branch again. Its answer
+	// comes too late for the join, unless the join is still waiting for another branch.
 	InJoin bool
-	// For is the step that a redrive would call, or nil. It may differ from Subscription if the flow's steps have changed.
-	// Replaced is true if For has replaced the step that failed.
+	// For is the step that a redrive would call, or nil if there is none. After a flow edit, it may differ from Subscription. Replaced
+	// means that the step that failed is gone, and For has taken its place.
 	For      *flow.Step
 	Replaced bool
 	// Event is the step's input event, with the dead letter attributes added. It is nil if the record cannot be decoded.
@@ -78,8 +78,8 @@ type Letter struct {
 type LetterChoice struct {
 	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored selects a letter by the subscription that stores it. By default, the Of filter is applied to the step that a redrive would
-	// call. The two differ if the step has moved to another position in its flow.
+	// Stored changes what the Of filter is applied to. If set, that is the subscription where a letter is stored. By default, it is the
+	// step that a redrive would call. The two differ after the step has moved within its flow.
 	Stored bool
 	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
 	Inner func(channel string) bool
@@ -134,10 +134,10 @@ type letterLog struct {
 	name, channel string
 	sub           *flow.Subscription // only the UID is set if the subscription is no longer in the table
 	step          *flow.Step         // nil if the subscription is no longer in the table
-	// called is set for a step of a nested flow. It reports whether an event got there from a selected subscription.
+	// called is set if this log is in a nested flow. It accepts the events whose calling step is selected.
 	called func(*event.Event) bool
-	// chooses reports whether a letter's target step is selected. The field is set only if some, but not all, of the flow's steps
-	// are selected.
+	// chooses filters dead letters by the step that a redrive would send them to. It is set only if the request selects just some of the
+	// flow's steps.
 	chooses func(*flow.Step) bool
 }
 

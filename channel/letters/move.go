@@ -59,8 +59,8 @@ func (st *Store) moveRetained(s *flow.Step) error {
 	return err
 }
 
-// MoveRetained is like Move, but moves a single side log of retained events after their step has left every dispatcher's table.
-// The argument "number" is the step's former position in the flow, and "first" is the flow's first step.
+// MoveRetained moves one log of events kept for replay from a removed step to the flow's first step. Unlike Move, it works when no
+// dispatcher has the removed step any more. Pass that step's former position in the flow as "number".
 func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
 	_, group, purpose, _ := backend.ParseSideLog(name)
 	p, _ := parsePart(purpose)

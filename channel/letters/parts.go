@@ -17,7 +17,8 @@ type part struct {
 	length time.Duration // the time span that the side log covers
 	number int
 	large  bool
-	// from is the number of the removed step from which the events were moved here, or 0 if they were not moved.
+	// from is set if these events were inherited from a removed step, and is that step's former position in the flow. It is 0 for a step's
+	// own events.
 	from int
 }
 
@@ -65,8 +66,7 @@ func (p part) compare(o part) int {
 	return cmp.Or(p.begin.Compare(o.begin), cmp.Compare(p.number, o.number), strings.Compare(p.purpose(), o.purpose()))
 }
 
-// partNow returns the first side log of the current time span, for the given retention period. Times are truncated to seconds, as
-// in the log's name.
+// partNow returns the first side log for events retained now, given the retention period. It uses whole seconds, as log names do.
 func partNow(keep time.Duration, large bool) part {
 	length := max(time.Second, (keep / retainParts).Truncate(time.Second))
 	return part{begin: time.Unix(time.Now().Unix(), 0).Truncate(length), length: length, large: large}

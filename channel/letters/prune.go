@@ -83,7 +83,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		// A lack of space justifies deleting only one side log. The next prune checks the space again.
+		// Clear "full", so that a full store costs only one side log per pass. The next pass checks whether that freed enough space.
 		all, full = all-sizes[i], false
 	}
 	return nil
@@ -97,7 +97,8 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		// Count a side log as empty if its size is unknown, or if it came from a removed step, whose own size limit applied.
+		// Skip logs whose size cannot be estimated. Also skip logs inherited from a removed step, since they were filled under that step's
+		// size limit.
 		if mean == 0 || p.from > 0 {
 			continue
 		}

@@ -122,8 +122,8 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 	return nil
 }
 
-// clearLog examines the given number of letters from the start of a side log, and processes the selected ones, up to the given
-// limit. A limit of 0 means no limit.
+// clearLog redrives or drops the selected dead letters among the first "count" of a side log. It stops after "limit" selected letters,
+// unless that is 0.
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, limit int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
 	redrives := c.ending == flow.Redriven && l.step != nil
@@ -280,8 +280,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	// Clear the failure that the caller sees. Do so before publishing, since the new answer may arrive at once. Skip this for a
-	// branch of a join, because the caller gets the join's answer, not the branch's.
+	// Clear the failure that is stored for the waiting client, before publishing, because the new answer may arrive at once. A join's
+	// branch has nothing to clear: the client gets the join's answer, not the branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}
@@ -298,14 +298,14 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	return err
 }
 
-// wouldSkipStep reports whether the step at which the event failed has been removed, so that a redrive would skip it. It is false
-// for ErrStepUnclear, where no step failed: a change to the flow made the event's next step ambiguous.
+// wouldSkipStep reports whether a redrive would skip the step at which the event failed, because that step has been removed. A letter with
+// ErrStepUnclear skips nothing: it failed because an edit made its route ambiguous, not at a step.
 func (l *Letter) wouldSkipStep() bool {
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event failed at a branch filter that has since been removed. l.Replaced alone would miss a dead letter
-// that was moved to another step, so the letter's cause and destination are checked too.
+// hasLostFilter reports whether the event failed at a Parallel's branch filter that has since been removed. Normally l.Replaced shows
+// that. For a letter that was moved to another step, only its cause and destination do.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
@@ -334,8 +334,8 @@ func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error 
 	}
 }
 
-// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if the answers of late branches
-// were merged into the letter (see addLate).
+// revived returns the record that redrives a dead letter from the point where it failed. Set "rejoined" if the letter is a timed-out join
+// to which addLate has added the missing answers.
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
@@ -362,8 +362,8 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven prepares e for a redrive: it increments the redrive count, and drops the used late-answer link. If the letter failed because a
-// signing key was missing, the unverified context is dropped too, since the operator chose to go on without the key.
+// redriven returns e ready for a redrive, with the redrive counted and its old callback link removed. If the letter failed for lack of a
+// signing key, redriving it means going on without that key. So the context that could not be verified is dropped too.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++

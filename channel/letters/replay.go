@@ -34,8 +34,8 @@ const ReplayAttribute = "sidestepreplay"
 type ReplayChoice struct {
 	// Of selects subscriptions; its channel argument is "namespace/name". If Of is nil, all are selected.
 	Of func(channel string, s *flow.Subscription) bool
-	// Entered replays only the events that entered a Sequence or Parallel, and sends them to its current first steps. If it is
-	// false, each step gets the events that it received before. This matters only if the flow's steps have changed.
+	// Entered restarts a Sequence or Parallel from the top: the events that once entered the flow go to its current first steps. By
+	// default, each step gets the events that it received before. The difference matters only if the flow's steps have changed.
 	Entered bool
 	// Since and Until, if not zero, limit the time of the original delivery.
 	Since, Until time.Time

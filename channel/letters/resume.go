@@ -14,8 +14,8 @@ import (
 // ErrResume means that ReplayChoice.Resume does not fit the selected events. Nothing was sent.
 var ErrResume = errors.New("cannot resume, as the token or the selected events have changed: leave out --resume, and choose the rest by --since")
 
-// replayPosition records how far a replay has come: the number of events so far, and their checksum. The checksum detects that some of
-// them have since expired. Resuming by the number alone would then skip events that were never sent.
+// replayPosition records how far a replay has come: a count of the events sent, and their checksum. If some of those events expire,
+// resuming by the count would skip events that were never sent. The checksum detects that.
 type replayPosition struct {
 	events int64
 	sum    uint32
@@ -27,14 +27,15 @@ type replayCursor struct {
 	nonce        uint64 // mixed into run identities: a new replay starts new runs, and a resumed replay keeps its keys
 	start, read  replayPosition
 
-	// All events before "sent" have been handled. "ahead" holds later events that finished early. progressReporter guards both fields.
+	// Events finish out of order. All events before "sent" are done, and "ahead" holds the later ones that are done too. Both fields are
+	// guarded by the progressReporter.
 	sent  replayPosition
 	ahead map[int64]replayPosition
 }
 
 const resumeFormat = "%d.%x.%x.%x.%x"
 
-// cursor returns the cursor at which c begins. It also pins c's time range. A resumed replay takes the range from its token.
+// cursor returns where the replay starts. It also freezes c's time range, or restores that range from the resume token.
 func (c *ReplayChoice) cursor() (*replayCursor, error) {
 	if now := time.Now(); c.Until.IsZero() || c.Until.After(now) {
 		c.Until = now
@@ -66,7 +67,7 @@ func (k *replayCursor) checkEnd() error {
 	return nil
 }
 
-// handled notes that the event before the given position needs no further attempt, and updates p.Resume.
+// handled marks one event of the replay as done, and updates the resume token in p. Pass the position just after that event.
 func (k *replayCursor) handled(at replayPosition, p *LetterProgress) {
 	for k.ahead[at.events] = at; k.ahead[k.sent.events+1].events > 0; delete(k.ahead, k.sent.events) {
 		k.sent = k.ahead[k.sent.events+1]

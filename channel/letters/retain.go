@@ -33,15 +33,15 @@ import (
 // A payload that nothing else refers to is deleted with its side log. Other payloads are left to the sweeper. An event that
 // cannot be retained is acked anyway, because retention must never block delivery.
 const (
-	// retainParts is the number of side logs among which the retention period and the size limit are divided.
+	// retainParts is how many side logs share the retention period and the size limit. Old events are deleted one log at a time.
 	retainParts = 8
 	// retainWait is the timeout for retaining an event. After a failure, retention is suspended for up to retainPause.
 	retainWait  = 5 * time.Second
 	retainPause = 10 * time.Second
 	// pruneInterval is how often this process checks retained events against the age and size limits.
 	pruneInterval = time.Minute
-	// unretained is how long retained events are kept if their channel seems to have no Retain setting. They are not deleted at
-	// once, because another process may have stored them under a new setting that this process has not seen yet.
+	// unretained is how long to keep events saved for replay if their channel has no Retain setting. Deleting them at once would be
+	// unsafe: Retain may just have been turned on, without this process knowing yet.
 	unretained = time.Hour
 )
 

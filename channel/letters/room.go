@@ -30,8 +30,8 @@ const (
 	// A dead letter log is checked ahead of schedule each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
-	// All dead letters together may take 1/lettersPart of the store. The steps that have dead letters split that space, as if there were
-	// at least minSharers of them. A step always gets at least DefaultDeadLetterBytes.
+	// Dead letters may fill 1/lettersPart of the store. That space is split evenly among the steps that have any, but no step gets more
+	// than 1/minSharers of it. DefaultDeadLetterBytes per step is always allowed.
 	lettersPart = 2
 	minSharers  = 4
 	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
@@ -185,8 +185,8 @@ func (k *kept) due() (names []string, next time.Duration) {
 	return names, max(next, time.Second)
 }
 
-// check removes a log's dead letters that are too old or exceed the configured size limit. If no size limit is set, it pauses the
-// step once the dead letters fill the step's share of the store.
+// check enforces the limits on one step's dead letters. Expired letters are removed. With a configured size limit, the oldest are removed
+// to fit it. Without one, the step is paused once its letters fill its share of the store.
 func (k *kept) check(ctx context.Context, name string) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	lag, err := k.store.Backend.Lag(ctx, name, uid)
@@ -223,8 +223,8 @@ func (k *kept) check(ctx context.Context, name string) error {
 	return k.store.carryHeld(ctx, log, uid)
 }
 
-// wouldPause reports whether the estimated size would pause the step or keep it paused. The caller then reads the log to confirm the size.
-// To avoid rereading an unchanged log, it returns false if a paused step has as many dead letters as at the last read.
+// wouldPause reports whether the dead letters' estimated size is enough to pause the step, or to keep it paused. On true, the caller reads
+// the log for the exact size. So a paused step whose number of letters is unchanged yields false, which saves that read.
 func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -258,8 +258,8 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size estimates a log's size in bytes from the records that this process has seen. If it has seen too few, and the log could be near its
-// capacity ("room", in bytes), size reads a sample of the log instead.
+// size estimates a log's size in bytes, from the average of the records that this process has seen. That is too rough if it has seen few,
+// and the log may be near its capacity ("room"). In that case it reads a sample of the log.
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)
@@ -369,8 +369,8 @@ type carrier interface {
 	CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error
 }
 
-// carryHeld transfers a step's backlog to the backend that its log is moving to, if the step is paused because of its dead
-// letters. Without this, the move would block until the step resumes.
+// carryHeld keeps a paused step from blocking its log's move to another backend, by copying the step's backlog there. It applies only to a
+// step that is paused because its dead letter storage is full.
 func (st *Store) carryHeld(ctx context.Context, log, uid string) error {
 	b, ok := st.Backend.(carrier)
 	if !ok {

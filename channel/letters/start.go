@@ -25,8 +25,8 @@ const (
 	lagsAtOnce = 32
 )
 
-// AwaitStart blocks until every step that may have run out of dead letter storage has been paused, or until ctx ends. It blocks
-// only at startup.
+// AwaitStart waits for the startup check that pauses the steps whose dead letter storage may be full. It returns at once if that check is
+// done, and early if ctx ends.
 func (st *Store) AwaitStart(ctx context.Context) {
 	k := &st.kept
 	k.starting.Do(func() {
@@ -56,7 +56,7 @@ func (k *kept) start() {
 	}
 }
 
-// pauseUncounted calls pauseIfMany for each dead letter log that is not in the given set, and adds the log to the set on success.
+// pauseUncounted pauses the steps whose dead letter logs may be full. The set "asked" lets a retry skip the logs already checked.
 func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error {
 	names, err := k.store.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {

@@ -42,8 +42,8 @@ type Config struct {
 type DeadLetterLimits struct {
 	// Keep is how long a dead letter is stored. If it is negative, dead letters are dropped.
 	Keep time.Duration
-	// Bytes limits the size of one subscription's dead letters, beyond which the oldest are removed. If it is 0, none are
-	// removed, and the subscription is instead paused while they fill its share of the store.
+	// Bytes limits the total size of one subscription's dead letters; the oldest are deleted to stay within it. With 0, no letter is
+	// deleted for space. Instead, a subscription is paused while its dead letters fill its share of the store.
 	Bytes int64
 }
 

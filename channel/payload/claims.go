@@ -177,8 +177,9 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome stores e's large data where a record of the given channel can refer to it. Data in memory or on local disk is uploaded, and data
-// of another namespace is copied. "same" is an optional stored payload, which is reused if its content is identical.
+// Rehome puts e's large data into the payload store, in the namespace of channel "to", so that a record there can refer to it. It uploads
+// local data, and copies another namespace's. To avoid a second copy, pass a stored payload that may have the same content as "same", or
+// else nil.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

@@ -58,8 +58,8 @@ func (x *Codec) Attach(rec *backend.Record, log string, e *event.Event) {
 	x.readContext(rec, log, e)
 }
 
-// readClaim sets e.Payload from the record's claim. An invalid claim is ignored if the record has its own data. Otherwise the
-// payload is marked as lost, because delivering an empty event would hide the loss.
+// readClaim sets e.Payload from the record's payload reference (claim). With an invalid claim and no inline data, the payload is marked as
+// lost, not silently delivered empty.
 func (x *Codec) readClaim(rec *backend.Record, log string, e *event.Event) {
 	value := flow.HeaderValue(rec, claimHeader)
 	if value == "" {

@@ -63,7 +63,8 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last is true if the channel was draining and had no other group. The payload is then deleted even if the channel is gone.
+	// last allows deleting the payload even if its channel is gone by then. It is set if the channel was being removed, and no other
+	// consumer group could need the record.
 	last bool
 }
 
@@ -187,8 +188,8 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether d's consumer group is the only group that can have received the record. Channel.Shared is set before a
-// second group is created. So if Shared is still false, any new group will see only later records.
+// alone reports whether no other consumer group can need the record's payload. A group that is being added right now is no risk.
+// Channel.Shared is set before a second group is created, so while it is false, any new group starts after this record.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true
@@ -206,8 +207,8 @@ func (q *Discards) alone(d *discard) bool {
 	return len(c.Subscriptions) == groups && !c.Shared
 }
 
-// settled queries the backend, and returns a function that reports whether a record's ack arrived. Acks are not confirmed, so an
-// ack can be lost with its connection, and the record is then redelivered.
+// settled returns a function that reports whether a record's ack has really reached the backend. An ack can be lost silently with its
+// connection. The record is then redelivered, and still needs its payload.
 func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bool {
 	type key struct{ log, group string }
 	oldest, gone := make(map[key]time.Time), make(map[key]bool)

@@ -19,8 +19,8 @@ import (
 //	event with payload <---Returned---- dataref: link, no data <---' (unchanged)
 //	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
 
-// dataref is the CloudEvents attribute that holds a link to the event's data. referenceField is an HTTP header that tells the
-// receiver that the link comes from Sidestep rather than from a client.
+// When a step gets a download link in place of the data, the link is in the CloudEvents attribute dataref. The HTTP header referenceField
+// then tells the step that Sidestep made the link, not a client.
 const (
 	dataref        = "dataref"
 	referenceField = "sidestep-claim"
@@ -49,7 +49,7 @@ func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event,
 	return referring, l.url, []event.Attribute{{Name: referenceField, Value: l.field}}, nil
 }
 
-// A link is reused during the first 1/linkShare of its lifetime, so that the steps of a chain can share it.
+// Consecutive steps share one download link. A new link is made once the old one has used up 1/linkShare of its lifetime.
 const linkShare = 60
 
 func (p *claimed) refer(ctx context.Context) (*link, error) {
@@ -73,16 +73,16 @@ func (p *claimed) refer(ctx context.Context) (*link, error) {
 // Refers reports whether e has a dataref attribute, whether Sidestep or a client set it.
 func Refers(e *event.Event) bool { return e.Get(dataref) != "" }
 
-// Handed describes what was sent to a step. Event is the original event, and Link is the link that replaced its payload, if any.
-// Owner is the channel for which a large answer is stored.
+// Handed describes what was sent to a step. Event is the event with its payload. Link is the download URL that was sent in place of the
+// payload, if any. Owner is the channel that will own the payload of a large answer.
 type Handed struct {
 	Event       *event.Event
 	Link, Owner string
 }
 
-// Returned removes our link from a step's answer, because later steps must not read a payload meant only for this step. If the
-// answer has the link but no data, the linked payload becomes its data. A dataref attribute is kept if it was already on the
-// event, or is not our link.
+// Returned removes our download link (dataref) from a step's answer, so that later steps cannot read a payload meant only for this step.
+// An answer with the link and no data gets the linked payload as its data. Other people's links are kept, and so is a link that the input
+// event already had.
 func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*event.Event, error) {
 	if c == nil || reply == nil {
 		return reply, nil

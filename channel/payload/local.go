@@ -65,7 +65,8 @@ type Local struct {
 	files []*disk.SpoolFile
 }
 
-// Adopt makes l responsible for releasing the local copy that Claims.Begin made of p, if there is one.
+// Adopt takes ownership of p's local copy, so that l will release it. Only a payload whose upload was started by Claims.Begin has such a
+// copy.
 func (l *Local) Adopt(p event.Payload) {
 	if c, ok := p.(*claimed); ok {
 		l.upload = c.upload
@@ -115,7 +116,8 @@ func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.P
 	return spooled{f}, nil
 }
 
-// Enters records that p, which may be nil, is the next step's input. It releases the local copy of the previous step's input.
+// Enters is called when the task moves on to a step whose input has the payload p, or nil. It frees the local copy of the previous step's
+// input, unless that is p too.
 func (l *Local) Enters(p event.Payload) {
 	switch before := l.input.(type) {
 	case spooled:

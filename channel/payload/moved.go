@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord extends the lifetime of a record's payloads before the record is copied. Otherwise the sweeper could delete them,
-// because a record protects a payload only if the record was stored before the payload expired. RenewRecord returns the claim for
-// the event's data, if any. The Checkroom may be nil if the payload store is not open yet.
+// RenewRecord extends the lifetime of a record's payloads, and must be called before the record is copied. The sweeper spares an expired
+// payload only for records stored before the expiry, which a new copy would not be. The result is the claim for the event's data, if any.
+// Pass a nil room if the payload store is not open yet.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {

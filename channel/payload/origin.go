@@ -18,7 +18,7 @@ import (
 // The origin is the payload of the event that entered the flow. There is no way to know which record refers to it last, so each
 // record renews it, and only the sweeper deletes it.
 
-// EnterFlow records e's payload as the flow's origin, for an event that enters channel c from outside the flow.
+// EnterFlow notes the payload of an event that comes from outside the flow, so that later steps can link to that original.
 func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	if !c.CarriesData() {
 		return e, nil
@@ -62,7 +62,7 @@ func (c *Claims) WithOriginLink(ctx context.Context, in *flow.Channel, e *event.
 	return e.With(event.Attribute{Name: flow.OriginAttribute, Value: l.url}), nil
 }
 
-// WithoutOriginLink removes the origin link that a step may have copied to its answer. The link must not be stored.
+// WithoutOriginLink removes the URL of the flow's original payload, which a step may echo but which must not be stored.
 func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	if e == nil || !c.CarriesData() {
 		return e
@@ -70,7 +70,8 @@ func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	return e.Drop(flow.OriginAttribute)
 }
 
-// appendContext adds e's flow.Context to the headers of a record or request for c. It also renews the flow's original payload.
+// appendContext adds e's flow.Context to headers bound for c. If the Context refers to the flow's first payload, that payload is kept
+// alive.
 func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event, scope string) ([]backend.Header, error) {
 	if flow.ContextIn(e).Origin == (flow.Origin{}) {
 		return x.Signer.AppendContext(headers, e, scope), nil
@@ -90,8 +91,8 @@ func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *
 	return x.Signer.AppendContext(headers, run.On(e), scope), nil
 }
 
-// readContext attaches a record's Context to its decoded event e, whose Payload must already be set. A record without a run
-// header starts a new run, and the caller must set its Entry.
+// readContext reads the flow.Context from a record's headers, and attaches it to the decoded event e. Set e.Payload first. If the record
+// names no run, e gets a new run, whose ID (Run.Entry) the caller must fill in.
 func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	run, err := x.Signer.RecordedContext(rec, e)
 	if err != nil {

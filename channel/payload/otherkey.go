@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A claim signed with an unknown key is not honored, because anyone who can write to a log could have forged it. But it is copied
-// unchanged to the event's next record, so that it becomes valid if the key is restored.
+// A payload reference (claim) with an unknown signing key may be forged, so we do not follow it. We do copy it to the event's next record,
+// so that it works again if the key is restored.
 
 // otherKeyError reports an unknown signing key. It wraps flow.ErrOtherKey, or event.ErrPayloadGone when returned from a read.
 type otherKeyError struct{ kind error }
@@ -30,8 +30,8 @@ func OtherKey(p event.Payload) error {
 	return nil
 }
 
-// brokerOf returns the Broker of a Trigger's log, or "" for any other log. A claim in a Trigger's log may name that Broker as its
-// owner, because a claim signed with an unknown key cannot be re-signed for the Trigger.
+// brokerOf returns the Broker of a Trigger's log, or "" for any other log. When an event moves from a Broker to a Trigger, its payload
+// claim is normally re-signed for the Trigger. With an unknown key that is impossible, so the claim still names the Broker.
 func (x *Codec) brokerOf(log string) string {
 	if c := x.Tables.Current().ByLog(ownerOf(log)); c != nil && c.Trigger != nil {
 		return c.Trigger.Broker
@@ -49,7 +49,7 @@ func (x *Codec) parseClaim(header, log string) (claimcheck.Claim, error) {
 	return claim, err
 }
 
-// awaitsKey reports whether a claim in a record of log would be valid if its signing key were restored.
+// awaitsKey reports whether a payload reference (claim) read from the given log is invalid only because we lack the key that signed it.
 func (x *Codec) awaitsKey(header, log string) bool {
 	owner, ok := x.Claims.room.OtherKeyOwner(header)
 	return ok && (owner == ownerOf(log) || owner == x.brokerOf(log))

@@ -8,7 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// The stored state of a workflow run can contain further claims; see channel/internal/workflows/runfiles.
+// A stored workflow run can refer to payloads (its files) from inside its data, not just from a header. See
+// channel/internal/workflows/runfiles.
 
 // RenewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
 // this can be checked without parsing the run.

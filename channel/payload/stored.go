@@ -132,8 +132,8 @@ func Object(p event.Payload) string {
 	return ""
 }
 
-// Retainable reports whether a retained event may refer to p. It returns false if the event arrived before Retain was enabled,
-// because p could then be deleted together with another record.
+// Retainable reports whether p will last long enough for its event to be kept for replay. It will not if the event arrived before Retain
+// was enabled, because acking another record may then delete p.
 func Retainable(p event.Payload) bool {
 	stored, ok := p.(*claimed)
 	return !ok || stored.shared.Load() || stored.retained.Load()

@@ -65,8 +65,8 @@ func (p *Tracker) Withdraw(x event.Payload) {
 	}
 }
 
-// ReleasePart queues the payload of a consumed join part for deletion. It skips the current record's own payload and the payloads
-// of step answers, because Release handles those.
+// ReleasePart queues for deletion the payload of an event that a join has finished with. It skips the payloads that Release will handle:
+// that of the task's input ("own"), and those of the answers that the task received.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {
@@ -75,8 +75,8 @@ func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	}
 }
 
-// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. "own" is the record's
-// payload, and "from" identifies the record.
+// Release queues for deletion the payloads that no record needs any more. Call it once the input record is acked or returned to the
+// broker. Pass that record's payload as "own", and its location as "from".
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -103,8 +103,8 @@ func (p *Tracker) Owns(x event.Payload) bool {
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is like Claims.Rehome, but stores each payload only once per channel. It reuses the input record's payload (the last argument) if
-// the step answered with the same data. On error Rehome returns e unchanged.
+// Rehome is like Claims.Rehome, but avoids storing the same data twice. It reuses what this Tracker has already stored for the channel. It
+// also reuses "own", the input's payload, if the step answered with the same data. On error it returns e unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

@@ -20,7 +20,7 @@ type Backlog struct {
 	Retained backend.Lag
 	// Journaled is how many of the Unsettled records are in join journals. It includes bookkeeping for recently finished joins.
 	Journaled int64
-	// OldestDue is like Unsettled.Oldest, but ignores delayed events and joins, which are meant to wait. Only BacklogOf sets it.
+	// OldestDue is the time of the oldest record that is not waiting on purpose, for a delay or a join. Only BacklogOf sets it.
 	OldestDue time.Time
 }
 

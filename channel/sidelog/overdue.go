@@ -43,7 +43,7 @@ type Overdue struct {
 	of map[string][]waits // keyed by subscription UID
 }
 
-// waits holds the time at which an event first became due, and the time at which its current wait ends.
+// waits describes one waiting event: when it first became due for delivery (since), and when its current backoff ends (until).
 type waits struct{ since, until time.Time }
 
 const (
@@ -53,10 +53,8 @@ const (
 	fetchedWithin = 10 * time.Second
 )
 
-// Add records a waiting event. "since" is when it first became due, and "until" is the time of its next attempt.
-//
-// An entry that can never become the oldest is dropped. That is the case if an older entry's wait ends at the same time or later.
-// As a result, the list is sorted by both times.
+// Add records a waiting event, given when it first became due (since) and when it will be tried next (until). Only the oldest waiting
+// event is ever asked for. So an entry is dropped if an older one waits at least as long, which leaves the list sorted by both times.
 func (o *Overdue) Add(uid string, since, until time.Time) {
 	w := waits{since, until.Add(fetchedWithin)}
 	o.mu.Lock()

@@ -20,8 +20,9 @@ const (
 	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds events that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
-	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. They share the
-	// prefix of retained events, so every release leaves them out of backlogs and quotas, but moves them to a new backend.
+	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Both borrow
+	// RetainedPrefix, so that even older releases treat them correctly. Logs with that prefix do not count towards backlogs or quotas, but
+	// do move to a new backend.
 	History   = backend.RetainedPrefix + "history"
 	Lifecycle = backend.RetainedPrefix + "lifecycle"
 
@@ -74,8 +75,8 @@ var classes = []class{
 	{retryPrefix + "long", 0},
 }
 
-// Retry returns the purpose (name suffix) of the side log for a retry after the given pause. Each log also takes pauses slightly
-// over its nominal maximum, so that 10% of jitter does not push an event into the next log, where events wait four times as long.
+// Retry picks the side log for a retry after the given pause, and returns its name suffix. Each log serves pauses up to four times as long
+// as the previous log. The bounds have some slack, so that 10% of jitter does not push an event into the much slower next log.
 func Retry(pause time.Duration) string {
 	for _, c := range classes {
 		if pause <= c.maxPause+c.maxPause/8 {
@@ -104,8 +105,8 @@ func NextPause(left time.Duration) time.Duration {
 	return pause
 }
 
-// Waits reports whether a side log with this purpose holds waiting events, and returns their maximum pause, or 0 for unlimited.
-// Unknown retry classes count too, because a later release may add some.
+// Waits reports whether a side log with this name suffix holds waiting events, and their longest pause (0 for no limit). Unknown retry
+// suffixes count, as a later release may add some.
 func Waits(purpose string) (longest time.Duration, waits bool) {
 	length := strings.TrimPrefix(strings.TrimPrefix(purpose, laterPrefix), retryPrefix)
 	for _, c := range classes {

@@ -28,8 +28,8 @@ type refusal struct {
 	at  time.Time
 }
 
-// mayTry lets one caller per refusalPause retry creating a side log, and returns the last error to all other callers. The bool
-// reports whether an earlier attempt failed.
+// mayTry allows one retry per refusalPause at creating a side log that the backend has refused. In between, it returns the backend's last
+// error.
 func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

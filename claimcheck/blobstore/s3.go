@@ -93,7 +93,8 @@ func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, err
 	}
 	if c.CredentialsFile != "" {
 		options = append(options, config.WithSharedCredentialsFiles([]string{c.CredentialsFile}))
-		// If the file has keys, use our own provider, which rereads it to pick up rotated keys. Otherwise leave the file to the SDK.
+		// If the file contains access keys, read it with our own provider, which picks up rotated keys. A file without keys is left to the
+		// SDK.
 		if _, err := c.credentials(ctx); err == nil {
 			options = append(options, config.WithCredentialsProvider(aws.NewCredentialsCache(aws.CredentialsProviderFunc(c.credentials))))
 		}

@@ -152,8 +152,8 @@ func (up *upload) read() error {
 	return nil
 }
 
-// chunk returns a buffer to read into. While a part is being sent, each buffer counts against the shared read-ahead limit. At the
-// limit, chunk waits until that part has been sent.
+// chunk returns a buffer for reading more of the object. Reading may run ahead while the previous part is being sent, within a memory
+// limit shared by all uploads. At that limit, chunk waits for the previous part to finish.
 func (up *upload) chunk() (*[storeio.CopySize]byte, error) {
 	if up.sent != nil {
 		select {
@@ -187,8 +187,8 @@ func (up *upload) send() {
 	}(up.sent)
 }
 
-// wait blocks until the part in flight, if any, has been sent. The chunks read meanwhile then no longer count against the shared
-// read-ahead limit.
+// wait blocks until the part that is being uploaded, if any, is done. It then gives back the read-ahead capacity, shared by all uploads,
+// that was used to buffer the next part.
 func (up *upload) wait() error {
 	if up.sent == nil {
 		return nil

@@ -112,8 +112,8 @@ const undoTime = 10 * time.Second
 func (s *store) uploadInOrder(ctx context.Context, name string, src *storeio.Source) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	// When ctx ends, reading src fails and the upload cleans up after itself. In case the server hangs, cancel that cleanup after
-	// undoTime.
+	// The upload's context outlives ctx, so that an interrupted upload can still clean up. Allow undoTime for that, in case the server
+	// hangs.
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(undoTime):
@@ -138,8 +138,8 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	}
 	r, err := s.bucket.NewRangeReader(ctx, name, offset, length, nil)
 	if err != nil {
-		// A proxy can also answer "not found", so trust that only if it has the store's error code. Skip this check for length 0,
-		// which sends a HEAD request, whose response has no error code.
+		// Report a missing object only if the store's own error code says so, because a bare "not found" may come from a proxy. A read of
+		// length 0 is a HEAD request, which gets no error code, so there we must trust the status.
 		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) {
 			return nil, fmt.Errorf("open %q: %w", name, claimcheck.ErrNotFound)
 		}

@@ -17,9 +17,8 @@ const (
 	electionTime = 3 * time.Second
 )
 
-// recreateIfEmptied recreates a missing bucket if the server has lost all its data, and returns nil if the bucket now exists. If
-// other old streams have survived, the server may merely have skipped a damaged bucket at startup. In that case recreateIfEmptied
-// returns an error, so that an operator can restore the bucket.
+// recreateIfEmptied recreates the bucket after the NATS server has lost all its data. It returns nil if the bucket now exists. If other
+// old streams survived, the bucket may only be damaged and skipped at startup. That gives an error, so that an operator can restore it.
 func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// partialPrefix begins the names under which List reports orphaned chunks. ValidName rejects such names, so no real object has one.
+// partialPrefix marks the names that List invents for chunks that belong to no object. No valid object name starts with it.
 const partialPrefix = "#"
 
 // entry returns the subject of an object's entry, the metadata message that is written after its chunks.
@@ -45,7 +45,8 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	return s.listMessages(ctx, prefix, yield)
 }
 
-// subjects returns the subjects of all chunks. It returns nil for a non-empty prefix, because chunks have no name to match.
+// subjects returns the subjects of all chunks, for finding those that belong to no object. Such chunks have no name, so a non-empty prefix
+// matches none.
 func (s *store) subjects(ctx context.Context, prefix string) (map[string]uint64, error) {
 	if prefix != "" {
 		return nil, nil

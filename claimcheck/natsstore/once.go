@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Deduplication notes (see claimcheck.IsOnceNote) are tiny and numerous, so each is stored as a single stream message. As an
-// object, each would cost the server two subjects, and would slow down every listing of other objects.
+// Deduplication notes (see claimcheck.IsOnceNote) are tiny and numerous, so each is a plain stream message instead of a NATS object.
+// Objects cost the server two subjects each, and this many would slow down every listing.
 
 // isMessage reports whether the named object is stored as a single message. Names with a dot are excluded, because they may not
 // form a valid subject.

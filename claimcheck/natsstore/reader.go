@@ -40,8 +40,8 @@ const (
 // errReplaced says that a Put has deleted the chunks that were being read.
 var errReplaced = fmt.Errorf("%w: the object was replaced while it was read", claimcheck.ErrUnavailable)
 
-// openObject opens a range of an object. It fetches the first chunk at once, so that a single-chunk object stays readable even if
-// a Put replaces it.
+// openObject opens a byte range of an object. It fetches the first chunk right away, so a concurrent Put cannot break the read of a
+// one-chunk object.
 func (s *store) openObject(ctx context.Context, name string, offset, length int64) (*reader, error) {
 	info, entry, err := s.info(ctx, name)
 	if err != nil {
@@ -59,7 +59,8 @@ func (s *store) openObject(ctx context.Context, name string, offset, length int6
 	if info.Opts != nil {
 		r.size = int64(info.Opts.ChunkSize)
 	}
-	// Jump to the chunk at offset only if the chunk size is one of ours. Other tools may write chunks of unequal sizes.
+	// Jumping straight to offset needs chunks of equal size. Other tools may write unequal chunks, so jump only if the object has a chunk
+	// size that this package writes.
 	if ours := r.size == smallChunk || r.size == largeChunk; ours && offset >= r.size {
 		if err := r.seek(uint64(offset/r.size), uint64(info.Chunks), entry); err != nil {
 			return nil, err
@@ -107,8 +108,8 @@ func (r *reader) fetch() error {
 	return nil
 }
 
-// message returns the first chunk at or after seq. Chunks never change, so it tries a direct read from any replica first, which
-// avoids the cost of the leader's JSON encoding.
+// message returns the first chunk at or after seq. It asks any replica first, because the leader's answer needs costly JSON encoding. A
+// replica's copy is safe to use, since chunks never change.
 func (r *reader) message(seq uint64) (*message, error) {
 	if err := r.s.reachable(); err != nil {
 		return nil, err
@@ -137,7 +138,8 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek moves the reader as close as possible to chunk k of n, without overshooting. "entry" is the metadata's stream sequence.
+// seek skips ahead to chunk k of the object's n chunks, and may stop short of it. The entry argument is the stream sequence of the
+// object's metadata.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {
@@ -147,7 +149,7 @@ func (r *reader) seek(k, n, entry uint64) error {
 	if entry == at+n { // the chunks are contiguous in the stream
 		at, index = at+k, k
 	}
-	// Advance one sequence number per chunk still to skip. This cannot overshoot, because each chunk takes up one message.
+	// Guess chunk k's sequence by assuming that no other messages lie in between. The guess can only fall short, so repeat from there.
 	for tries := 0; index < k && tries < seekTries; tries++ {
 		to := at + k - index
 		switch pending, certain, err := r.pending(to); {

@@ -16,13 +16,12 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// If a scan's consumer stops early, the scan fetches scanAlone messages directly from the leader before it tries a new consumer.
+	// scanAlone is how many messages a scan fetches directly from the leader after its consumer stops early. It then tries a new consumer.
 	scanAlone = 256
 )
 
-// scan passes the messages of some subjects, in order, to the callback "show". It reads through a consumer, which is fast but may
-// be on a lagging replica. The stream's leader therefore determines where the scan ends, and supplies the messages that the
-// consumer lacks.
+// scan reads the messages of some subjects in order, and calls show for each. It uses a consumer for speed. Because the consumer's replica
+// may lag, scan asks the stream's leader for the last sequence and for any missing messages.
 type scan struct {
 	s        *store
 	subjects string
@@ -65,8 +64,8 @@ func (c *scan) take(m *message) error {
 	return c.show(m)
 }
 
-// fromConsumer scans with a new consumer. If the consumer runs dry, fails or skips a message, fromConsumer returns nil and
-// scan.run takes over.
+// fromConsumer reads as far as it can with a new consumer. It is no error if the consumer stops, fails or skips a message: scan.run
+// continues from that point.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()

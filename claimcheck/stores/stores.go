@@ -53,12 +53,12 @@ func FolderURL(path string) string { return payloadstores.FolderURL(path) }
 // NeedsNATS reports whether Open needs Options.NATS for a URL.
 func NeedsNATS(rawURL string) bool { return payloadstores.NeedsNATS(rawURL) }
 
-// TakesCredentials reports whether a URL supports a credentials file and does not name one yet.
+// TakesCredentials reports whether WithCredentials can add a credentials file to a store URL. It is false if the URL has one already.
 func TakesCredentials(rawURL string) bool { return payloadstores.TakesCredentials(rawURL) }
 
 // WithCredentials returns a URL for the same store that reads its credentials from file.
 func WithCredentials(rawURL, file string) string { return payloadstores.WithCredentials(rawURL, file) }
 
-// WithAccountLimits returns a URL for the same store that makes the store query its JetStream account for free space. A URL that
-// does not use Options.NATS is returned unchanged.
+// WithAccountLimits changes a store URL so that the store asks its JetStream account how much space is free. It affects only URLs that use
+// the Options.NATS connection.
 func WithAccountLimits(rawURL string) string { return payloadstores.WithAccountLimits(rawURL) }

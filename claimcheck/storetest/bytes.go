@@ -180,8 +180,8 @@ func closeEarly(t *testing.T, h Harness) {
 	wantBytes(t, s, "x", 0, -1, data)
 }
 
-// bigObject is the size of an object that must be streamed in constant memory. heapLimit is the allowed heap growth, which covers
-// an upload's parts and an in-process server.
+// Streaming an object of bigObject bytes may grow the heap by at most heapLimit. That leaves room for upload buffers and an in-process
+// server.
 const (
 	bigObject = 160 * mib
 	heapLimit = 48 * mib

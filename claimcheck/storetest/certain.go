@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// These tests check that a store returns ErrUnavailable when it is unsure whether an object exists. Callers treat a missing
-// object as final: a link has expired, a name is free, a payload is lost or may be swept.
+// These tests check that a store never reports "not found" when it is unsure, but returns ErrUnavailable. Callers act on "not found" for
+// good, for example by giving a payload up as lost.
 
 // readers is the number of goroutines that readWhile starts.
 const readers = 4

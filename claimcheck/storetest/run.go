@@ -12,7 +12,7 @@ type Harness struct {
 	Open func(t *testing.T) claimcheck.Store
 	// Down makes a store that cannot be reached.
 	Down func(t *testing.T) claimcheck.Store
-	// Interrupt creates in s the leftovers of a process that was killed during a Put of the given name. s comes from Open.
+	// Interrupt simulates a process that was killed during a Put of name, by leaving a partial upload in s. The store s comes from Open.
 	Interrupt func(t *testing.T, s claimcheck.Store, name string)
 	// Replicated creates an empty store with several replicas. refill wipes one replica, and returns once it has caught up.
 	Replicated func(t *testing.T) (s claimcheck.Store, refill func())

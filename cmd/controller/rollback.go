@@ -48,7 +48,8 @@ func downgrade(ctx context.Context, o options, stdout io.Writer) error {
 	})
 }
 
-// besideController passes an unstarted System to the callback. It is for commands that run in the controller's pod.
+// besideController sets up a reconcile.System for a one-off command in the controller's pod, and passes it to use. The System is not
+// started.
 func besideController(ctx context.Context, o options, use func(*reconcile.System) error) (err error) {
 	ctrl.SetLogger(logr.FromSlogHandler(o.logger.Handler()))
 	config, err := ctrl.GetConfig()

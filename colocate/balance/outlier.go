@@ -25,9 +25,9 @@ type Outlier struct {
 	// BaseTime is the length of a replica's first ejection. Each consecutive ejection lasts BaseTime longer, up to MaxTime. The
 	// defaults are 30s and 5min.
 	BaseTime, MaxTime time.Duration
-	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never
-	// ejected. If removing other replicas pushes the fraction above MaxShare, all ejections are ignored: the fault is then more
-	// likely in the network, and trying is better than failing.
+	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never ejected. If
+	// the set shrinks so that this fraction is exceeded, all ejected replicas are used again. With so many failing, the network is the
+	// likelier cause.
 	MaxShare float64
 }
 
@@ -102,7 +102,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	if h.ejected(now) || countEjected(all, now)+1 > mayEject(len(all.candidates), cfg.MaxShare) {
 		return
 	}
-	// Forgive one earlier ejection for each healthy interval since the last ejection. That shortens the new ejection.
+	// Repeated ejections last longer. Take one off the count for each interval that the replica has stayed healthy since the last.
 	if last := time.Duration(h.until.Load()); h.times > 0 {
 		h.times = max(0, h.times-int((now-last)/cfg.Interval))
 	}
@@ -154,8 +154,8 @@ func spread(vs []float64) (mean, deviation float64) {
 	return mean, math.Sqrt(deviation)
 }
 
-// panics reports whether ejections must be ignored (Envoy's "panic mode"), because the set has shrunk and too many of the
-// remaining replicas are ejected.
+// panics reports whether so many replicas are ejected that they must be used anyway (Envoy's "panic mode"). That can happen after the set
+// shrinks.
 func (s *Set) panics(st *state, now time.Duration) bool {
 	if s.sweep.ejected.Load() <= int64(now) {
 		return false
@@ -173,7 +173,7 @@ func countEjected(t *tier, now time.Duration) (n int) {
 	return n
 }
 
-// mayEject returns how many of n replicas may be ejected at once. That is never all of them, and at least one if n > 1.
+// mayEject returns how many of n replicas may be out of rotation at once. At least one replica always stays in.
 func mayEject(n int, share float64) int {
 	return min(max(1, int(share*float64(n))), n-1)
 }

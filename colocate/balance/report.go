@@ -27,7 +27,7 @@ type Report struct {
 	// Elapsed is the time that the chain spent in the pod, from the last byte of the request to the first byte of the answer; 0
 	// if not reported. The rest of the request's duration is network time.
 	Elapsed time.Duration
-	// Steps holds the load of each step in the pod. The chain whose answer carries this report is not counted.
+	// Steps holds the load of each step in the pod, not counting the request that is being answered.
 	Steps []Load
 }
 
@@ -141,7 +141,7 @@ func (r *Report) metrics(f func(named bool, step, name string, v float64)) {
 	}
 }
 
-// utilization returns (running + waiting calls) / slots for the busiest step. It is reported only for other load balancers.
+// utilization returns (running + waiting calls) / slots for the busiest step. Only third-party load balancers use this metric.
 func (r *Report) utilization() (most float64) {
 	for i := range r.Steps {
 		if s := &r.Steps[i]; s.Limit > 0 {

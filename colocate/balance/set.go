@@ -15,8 +15,8 @@ type Replica struct {
 	Zone string
 	// Weight is the pod's share of the work relative to the other members; 1 if not positive.
 	Weight int
-	// Steps maps the step names that callers pass to SpillAfter and HandOff to the names in the replica's reports. A step that is
-	// not in the map has the same name in both places. The map must not change.
+	// Steps translates the caller's step names, as given to SpillAfter and HandOff, to the names in this replica's load reports. Unlisted
+	// names are used as they are. The map must not change.
 	Steps map[string]string
 }
 
@@ -111,8 +111,8 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
-// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica for which allowed() returns
-// true. If "anyway" is true, it may pick an ejected replica.
+// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks among the replicas that allowed accepts. Set
+// anyway to include replicas that were ejected for failing.
 func (s *Set) PickAmong(key string, allowed func(replica string) bool, anyway bool) (Choice, bool) {
 	q := query{set: s, now: s.b.now(), allowed: allowed, panics: anyway}
 	return q.choose(s.state.Load().all.pick(Policy(s.b.policy.Load()), key, &q))

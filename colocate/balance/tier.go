@@ -64,9 +64,8 @@ func (t *tier) scan(i int, q *query) *member {
 	return nil
 }
 
-// leastRequest draws two members at random, and returns the one with less load for its weight. Two are enough to keep queues
-// short, whereas always taking the least loaded member would send all processes to the same replica. More members are compared
-// only if the chosen member would make the chain wait.
+// leastRequest returns the less loaded of two random replicas, allowing for their weights. Always taking the least loaded of all would
+// send every process to the same replica. If the winner would make the chain wait, more replicas are compared.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
 	if m != nil && q.allowed != nil {
@@ -79,8 +78,8 @@ func (t *tier) leastRequest(q *query) *member {
 	return first
 }
 
-// leastOfAll returns m if it is idle, and otherwise the member with the least load for its weight. Without load reports, only an idle
-// member is known to have a free slot. The search starts at a random member, so that processes break ties differently.
+// leastOfAll improves on the pick m when replicas send no load reports. An idle m is kept, since it must have a free slot. A busy m is
+// replaced by the least loaded member, by weight. The search starts at random, so that processes break ties differently.
 func (t *tier) leastOfAll(m *member, q *query) *member {
 	if m.own.Load() == 0 {
 		return m
@@ -117,7 +116,8 @@ func (t *tier) leastOfTwo(q *query) *member {
 	return a.member
 }
 
-// from returns the first allowed candidate starting at index i, or nil. It skips the candidate passed as "except".
+// from returns the first candidate that q allows, searching from index i and wrapping around. It never returns except. The result may be
+// nil.
 func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	for k := range n {
 		if c := &t.candidates[(i+k)%n]; c != except && q.allows(c.member) {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A load report counts less as it ages. The time constant of this decay is fadesAfter times the average duration of a chain,
-// clamped between minFade and maxFade. It depends on that duration because short chains make a pod's queue change faster.
+// Trust in a pod's load report fades as the report ages. Short chains change a pod's queue faster, so the fade time is fadesAfter times
+// the average chain duration, clamped to [minFade, maxFade].
 const (
 	fadesAfter = 10
 	minFade    = 10 * time.Millisecond
@@ -57,8 +57,8 @@ func (p *pod) delay(now time.Duration) float64 {
 	return wait + p.link.roundTrip
 }
 
-// An event moves to another pod only if that saves more time than a safety margin. maxMarginTransfers caps the margin, as a
-// multiple of the time to transfer the event's payload.
+// Moving an event to another pod must beat waiting by a safety margin. The margin is at most maxMarginTransfers times the payload's
+// transfer time.
 const maxMarginTransfers = 4
 
 // SpillAfter returns how long a chain may wait for a slot at a replica's step before the pod returns it to the dispatcher.

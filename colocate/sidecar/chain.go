@@ -185,14 +185,15 @@ func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 
-// away records that the step accepts no connections, or that the pod is stopping. It returns wire.Overload, so that another pod
-// can take over.
+// away records that the step cannot be called here, because it is not listening or the pod is stopping. The result is always
+// wire.Overload, which lets another pod take over.
 func (c *chain) away(why error) wire.Reason {
 	c.outcome.Seen = wire.Seen{Away: true, Error: why.Error()}
 	return wire.Overload
 }
 
-// wantsEntered reports whether p is at the last step, and the routing slip asks to get that step's input back with the result.
+// wantsEntered reports whether the current step's input must be sent back to the dispatcher. The dispatcher can ask for the last step's
+// input, which a dead letter may need.
 func (c *chain) wantsEntered(p *position) bool {
 	return c.slip.Entering && p.at == len(c.slip.calls)-1
 }
@@ -236,10 +237,10 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	return res, t
 }
 
-// send calls the step with the current event. If the call was started early, to stream the previous step's answer, send just waits for its
-// result. If the step gets the data by reference, the returned link is the URL of the payload file.
+// send calls the step with the current event. The call may already be running, fed by the previous step's streamed answer; send then only
+// waits for it. If the step gets a URL in place of the data, that URL is returned as link.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// Advance the trace context even if the call was started early, because relay.Offer advanced only a copy of the context.
+	// Always advance the trace context here. If relay.Offer has already started this call, it advanced only its own copy.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""
@@ -275,7 +276,7 @@ func (c *chain) wantsFiles() bool { return c.s.Claims != "" && c.slip.reference 
 // unwanted reports whether the answer of the step at p will be discarded.
 func (c *chain) unwanted(p *position) bool { return c.slip.Discard && p.at == len(c.slip.calls)-1 }
 
-// traced advances the trace context for the next call to a step, and returns the event with that context.
+// traced returns the event with the trace context for the next step's call. Each call advances p.trace.
 func (p *position) traced() *event.Event {
 	if !p.tracing {
 		return p.event

@@ -32,8 +32,8 @@ type conn struct {
 	raw   syscall.RawConn // nil if disconnects cannot be detected
 	watch *watch
 
-	// ctx is cancelled when the connection closes. All requests on the connection share it, so that the egress client does not
-	// have to watch a new context for each.
+	// ctx is cancelled when the connection closes. All its requests share ctx, which saves the client that calls the steps from watching a
+	// new context for each request.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -119,7 +119,8 @@ func (c *conn) hungUp() (gone bool) {
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == nil:
-			// n == 0 is EOF. With TLS, pending data also means a close: a waiting client sends nothing but the closing alert.
+			// The client is gone at EOF (n == 0). With TLS it is also gone if data has arrived, because all that a waiting client sends is
+			// close_notify.
 			optional, _ := c.Conn.(*optionalTLS)
 			gone = n == 0 || optional != nil && optional.encrypted != nil
 		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EINTR):

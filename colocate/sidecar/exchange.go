@@ -36,7 +36,7 @@ type refusal struct {
 
 func notMine(status int, err error) *refusal { return &refusal{status, wire.NotMine, err} }
 
-// tooLarge refuses an event that does not fit. The status is 200, as whenever a chain stops early; the outcome header says why.
+// tooLarge refuses an oversized event. Like any chain that stops early, it responds with 200 and gives the reason in the outcome header.
 func tooLarge(err error) *refusal { return &refusal{http.StatusOK, wire.TooLarge, err} }
 
 func (r *refusal) Error() string { return r.err.Error() }
@@ -89,8 +89,8 @@ func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 	s.runChain(ctx, c)
 }
 
-// absent returns an error if a step of the chain is not listening, or the pod is terminating. A sidecar is stopped after the
-// pod's steps, so a missing step may be the first sign of termination.
+// absent returns an error if the pod is terminating or one of the chain's steps is not listening. Kubernetes stops the steps before the
+// sidecar, so a dead step may be the first sign of termination.
 func (s *Server) absent(ctx context.Context, c *chain) error {
 	if s.s.draining.Load() {
 		return errStopping
@@ -103,9 +103,8 @@ func (s *Server) absent(ctx context.Context, c *chain) error {
 	return nil
 }
 
-// admit reserves a chain's initial memory and a slot at its first step. It returns false if the pod is busy. If no slot is free, a request
-// that may wait (Limits.Wait) is admitted without one. A large event gives its slot back at once, because the slot would sit idle during
-// the upload.
+// admit reserves memory and a slot at the first step for a new chain. It returns false if the pod is busy. Two kinds of request get their
+// slot later: one that may queue for it (Limits.Wait), and a large event, whose slot would sit idle during the upload.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)
@@ -286,8 +285,8 @@ func (s *Server) busy(ctx *fasthttp.RequestCtx) {
 	ctx.Response.Header.Set("retry-after", fmt.Sprint(retryAfter))
 }
 
-// away refuses a chain because a step is down or the pod is stopping. It omits Retry-After, because dispatchers that predate
-// wire.Seen.Away would wait for this pod in vain.
+// away refuses a chain because a step is down or the pod is stopping. It sends no Retry-After, which would make older dispatchers wait for
+// this pod in vain.
 func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 	linger(ctx)
 	ctx.SetStatusCode(http.StatusServiceUnavailable)
@@ -297,8 +296,8 @@ func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 // fasthttpReads is the largest unread request body that fasthttp drains. For a larger body it closes the connection.
 const fasthttpReads = 256 << 10
 
-// linger must be called when answering before the request body was read. If the body is too large for fasthttp to drain, linger
-// marks the connection to be drained and closed after the answer.
+// linger keeps an early response from being lost to a connection reset. Call it when responding without reading the request body. If
+// fasthttp will not drain so large a body, we drain it before closing the connection.
 func linger(ctx *fasthttp.RequestCtx) {
 	if n := ctx.Request.Header.ContentLength(); n >= 0 && n <= fasthttpReads {
 		return
@@ -343,8 +342,8 @@ func (s *Server) logNoSpace(why string) {
 	}
 }
 
-// hangUp answers a chain that has no outcome with a 500, and closes the connection. It omits the outcome header, so that the
-// dispatcher treats the chain as lost.
+// hangUp responds with 500 and closes the connection when a chain has no result to report. The response has no outcome header, which tells
+// the dispatcher that the chain was lost.
 func (s *Server) hangUp(ctx *fasthttp.RequestCtx, err error) {
 	if errors.Is(err, errLost) {
 		s.s.counts.lost.Add(1)
@@ -356,7 +355,7 @@ func (s *Server) hangUp(ctx *fasthttp.RequestCtx, err error) {
 	respond(ctx, http.StatusInternalServerError, err.Error())
 }
 
-// answer sends the outcome and the event. A large event is streamed, and closing the stream closes the chain.
+// answer sends the chain's outcome and event to the dispatcher. A large event is streamed, and c is then released when the stream closes.
 func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 	ctx.SetStatusCode(http.StatusOK)
 	e := c.event
@@ -380,7 +379,7 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// Small data is not streamed, so its memory budget is released before it is sent. That is fine: fasthttp holds it only briefly.
+		// Small data stops counting against the memory budget before it is sent. That is harmless, because fasthttp holds it only briefly.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}

@@ -60,8 +60,8 @@ func newPasser(s *Sidecar) *passer {
 	return &passer{kept, once}
 }
 
-// transport selects the transport for a request. A request with "Connection: close" gets a new connection, because dispatchers
-// send that header for steps that must not run twice. If a reused connection broke, nobody could tell whether the step had run.
+// transport gives a request with "Connection: close" a fresh connection. Dispatchers send that header for steps that must not run twice: a
+// reused connection may be stale, and its failure would not show whether the step had run.
 func (p *passer) transport(h *fasthttp.RequestHeader) *http.Transport {
 	if h.ConnectionClose() {
 		return p.once
@@ -165,8 +165,8 @@ func (p *passing) send(ctx *fasthttp.RequestCtx, path string) error {
 	return nil
 }
 
-// refusalText is the body of an error response. It treats a connection reset as EOF, because a step that closes the connection
-// without reading the entire request causes a reset.
+// refusalText reads the body of a step's error response, and treats a connection reset as EOF. A reset is normal when the step rejects a
+// request without reading all of it.
 type refusalText struct{ io.ReadCloser }
 
 func (r refusalText) Read(p []byte) (int, error) {

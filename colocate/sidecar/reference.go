@@ -28,8 +28,8 @@ func (f *file) link(base string) string {
 	return (&url.URL{Scheme: "file", Path: filepath.Join(f.spool.dir, f.name)}).String()
 }
 
-// byReference returns a copy of e in which a link replaces the payload, and also returns the link. If the payload has to be
-// handed over by value, it returns e itself and "".
+// byReference returns a copy of e that has the URL of its payload file in place of the data. It also returns that URL, and extra plus the
+// claim header. If the data must be sent in the body, e is unchanged and the URL is "".
 func byReference(e *event.Event, extra []event.Attribute, base string) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
 	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set
@@ -42,9 +42,9 @@ func byReference(e *event.Event, extra []event.Attribute, base string) (*event.E
 	return referring, link, append(append([]event.Attribute(nil), extra...), claim)
 }
 
-// resolve handles a reply whose dataref attribute points to a file in the claims folder. It replaces the attribute with the
-// file's data, so that the local URL never leaves the pod. The chain then owns the file. A dataref that points elsewhere, or was
-// already in the sent event, is left alone. The error wraps ErrReply if the step is at fault, and otherwise ErrPayloadFull.
+// resolve handles a step that answers with a file in the claims folder. The reply's dataref URL works only in this pod, so resolve
+// replaces it with the file's data, and the chain takes over the file. Other datarefs, including one copied from the sent event, are left
+// alone. An error wraps ErrReply if the step is at fault, and ErrPayloadFull if not.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
 	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // a dataref copied from sent is the client's: keep it
@@ -149,7 +149,8 @@ func (s *spool) adopt(owner, name string) (*file, []byte, error) {
 	return f, nil, nil
 }
 
-// take checks the type and size of a file that a step wrote. It returns the data of a small file, and reserves space for a large one.
+// take validates a file that a step wrote as its answer. A small file's data is returned. A large file stays on disk, and counts against
+// the spool's limit.
 func (s *spool) take(f *file) (data []byte, err error) {
 	info, err := s.root.Lstat(f.name)
 	if err != nil {

@@ -54,8 +54,8 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.ctx, c.s.client, c.request(&l.early.relay, traced, call.extra), call.timeout)
 }
 
-// finish waits for the streamed call in c.relay.early, and returns its result. If that call's answer is being streamed to a
-// further step, the call to that step becomes the new c.relay.early.
+// finish returns the result of c.relay.early, a call that was started while the previous step was still answering. If the next call has
+// started early too, it becomes c.relay.early.
 func (c *chain) finish() egress.Result {
 	e := c.relay.early
 	res := e.stream.Finish(nil)
@@ -79,14 +79,14 @@ func (c *chain) abort() {
 	c.relay.early = nil
 }
 
-// marker is the position from which a chain can restart: the last position whose event was kept in full.
+// marker is a chain's restart point: the last step whose complete input the sidecar still has.
 type marker struct {
 	position
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input once the step has replied. "from" is the chain's position before the call. If the reply is streamed on
-// without a copy, the last complete input is kept instead, because the chain may have to restart from it.
+// leaveEvent frees a step's input, from.event, once the step has replied. A reply that streams straight into the next step cannot be read
+// again, so in that case the last complete input is kept for a restart.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
@@ -109,8 +109,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at the given position. If the event
-// there was streamed without a copy, it resumes at the last event that the sidecar still has in full.
+// again rewinds the chain to from, to retry a failed call without streaming. If that step's input was streamed and not kept, the chain
+// goes further back, to the last input that was kept.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

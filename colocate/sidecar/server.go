@@ -27,8 +27,7 @@ const (
 	headerTimeout = 10 * time.Second
 	bodyTimeout   = 5 * time.Minute
 	idleTimeout   = 2 * time.Minute
-	// The server accepts twice MaxChains connections, but at least minConns. The limit must exceed the number of chains, yet be
-	// low enough that connections alone cannot exhaust memory.
+	// The connection limit is max(2*MaxChains, minConns). That is enough for all chains, and keeps connections from exhausting memory.
 	minConns = 512
 	// maxHeaderBytes is enough for a routing slip plus an event's attributes. Each connection has a buffer of this size.
 	maxHeaderBytes = event.HeaderRoom + wire.MaxSlipBytes
@@ -163,8 +162,8 @@ func (s *Server) drained(ctx context.Context) error {
 	return nil
 }
 
-// contain turns a panic into a 500, because fasthttp would let the panic end the process. That response reports no chain outcome,
-// so the dispatcher runs the chain again. contain must be deferred.
+// contain recovers from a panic, which fasthttp does not do, and must be deferred. It responds with 500 and no outcome header, so the
+// dispatcher runs the chain again.
 func (s *Server) contain(ctx *fasthttp.RequestCtx) {
 	if v := recover(); v != nil {
 		err := panics.Caught(s.s.Logger, v)

@@ -84,7 +84,7 @@ func (s *spool) begin() (err error) {
 	return nil
 }
 
-// sweep deletes the regular files named with spoolPrefix. This process holds the lock, so they must be leftovers.
+// sweep deletes the payload files that an earlier sidecar left behind. No other sidecar is using them, because we hold the folder's lock.
 func (s *spool) sweep() error {
 	dir, err := s.root.Open(".")
 	if err != nil {

@@ -56,7 +56,7 @@ func serverTLS(c *tls.Certificate) *tls.Config {
 type optionalTLS struct {
 	net.Conn
 	config *tls.Config
-	// The first Read sets these fields. That is early enough, because a server reads before it writes.
+	// The first Read detects TLS and sets these fields. Write can rely on them, because a server reads before it writes.
 	in        io.Reader
 	encrypted *tls.Conn // nil for a plaintext connection
 }

@@ -28,8 +28,8 @@ func AppendEvent(dst []byte, e *event.Event) []byte {
 	return append(dst, data...)
 }
 
-// Message passes each HTTP header of e to add(), and returns the body if it is in memory. An event that requires structured mode
-// (event.StructuredOnly) is encoded entirely in the body. If such an event's data is not in memory, use event.StructuredStream.
+// Message encodes e for HTTP: it calls add for each header, and returns the body if the data is in memory. It uses structured mode only if
+// event.StructuredOnly requires it. For a structured body whose data is not in memory, use event.StructuredStream.
 func Message(add func(name, value string), e *event.Event) []byte {
 	return event.AppendMessage(add, e, event.StructuredOnly(e))
 }

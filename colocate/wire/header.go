@@ -43,7 +43,7 @@ const (
 	MaxOutcomeBytes = 8 << 10
 	// MaxHandshakeBytes bounds a handshake's body.
 	MaxHandshakeBytes = 64 << 10
-	// MaxEntering is the maximum size in bytes of the last step's input, when an answer includes it (see Slip.Entering).
+	// MaxEntering limits, in bytes, the copy of the last step's input that a sidecar returns on request (see Slip.Entering).
 	MaxEntering = 64 << 10
 	// MaxTimeout bounds every duration that is sent.
 	MaxTimeout = 7 * 24 * time.Hour

@@ -18,7 +18,7 @@ const KeysHeader = "sidestep-keys"
 type KeyStep struct {
 	// Identity identifies the step. If empty, the step gets no key.
 	Identity string
-	// Exit is combined with the current scope to give the scope of later steps' idempotency keys. If empty, the scope is unchanged.
+	// Exit, if set, is mixed into the idempotency keys of all later steps; see After.
 	Exit string
 }
 
@@ -33,7 +33,7 @@ func (s KeyStep) Key(of string) string {
 	return scope.Key(of, s.Identity)
 }
 
-// After returns the idempotency scope for the steps that follow s, given the scope in which s ran.
+// After takes the scope of step s, and returns the scope of the steps after it. A scope is an input to a step's idempotency key.
 func (s KeyStep) After(of string) string {
 	if s.Exit == "" || of == "" {
 		return of
@@ -44,7 +44,7 @@ func (s KeyStep) After(of string) string {
 // Keys are the steps in a KeysHeader.
 type Keys string
 
-// ParseKeys splits the value of a KeysHeader. It does not validate the text, because steps only ever see hashes of it.
+// ParseKeys splits the value of a KeysHeader. The value needs no validation, because it is hashed before any step sees it.
 func ParseKeys(value string) (scope string, steps Keys) {
 	scope, rest, _ := strings.Cut(value, ";")
 	return scope, Keys(rest)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Limits restricts one request. It is not signed, because it cannot make a sidecar do more than the signed routing slip and the sidecar's
-// own configuration allow.
+// Limits holds the limits for one request to a sidecar. It needs no signature, because it can only narrow what the signed routing slip and
+// the sidecar's configuration allow.
 type Limits struct {
 	// Start is the index of the first step to run.
 	Start int
@@ -17,21 +17,22 @@ type Limits struct {
 	Steps int
 	// Room is the maximum event.RecordSize of an event between two steps; 0 means no limit. A larger event stops the chain.
 	Room int
-	// SpillAfter is how long to wait for a slot at any step but the first, before returning the event to the dispatcher. It has
-	// microsecond precision. With NoLimit, only the sidecar's own limit applies.
+	// SpillAfter is how long a chain waits for a busy step, to the microsecond, before its event goes back to the dispatcher. The first
+	// step uses Wait instead. With NoLimit, only the sidecar's own limit applies.
 	SpillAfter time.Duration
-	// Wait is how long to wait for a slot at the first step, with microsecond precision and within the sidecar's own limit. It is
-	// set for an event that another busy pod has returned. If zero, the sidecar answers Busy instead of waiting.
+	// Wait is how long to queue if the first step is busy, to the microsecond; the sidecar may cap it. If zero, the sidecar answers Busy
+	// at once. Dispatchers set it when moving an event here from another busy pod.
 	Wait time.Duration
-	// Budget is the running time after which the chain stops before its next step, for a checkpoint. It has microsecond
-	// precision, and excludes time spent transferring large data. NoLimit disables checkpoints.
+	// Budget limits the work that a crash can lose: after this long, the chain stops before its next step so that the event can be stored.
+	// Transfers of large data do not count. The precision is a microsecond, and NoLimit turns it off.
 	Budget time.Duration
-	// Traced means that the first step gets the event's trace context, and each later step's context is derived with
-	// event.Trace.Next. Otherwise each step gets the context that its input event carries.
+	// Traced makes the sidecar derive a new trace context (event.Trace.Next) for each step after the first. If it is false, each step gets
+	// the trace context found in its input event.
 	Traced bool
 	// Stepwise disables streaming an answer to the next step. Older sidecars ignore it.
 	Stepwise bool
-	// Carry is a comma-separated list of attributes that each answer inherits from its step's input. It requires Handshake.Carries.
+	// Carry lists, comma-separated, the event attributes to copy from each step's input to its answer. The sidecar must announce
+	// Handshake.Carries.
 	Carry string
 }
 

@@ -33,7 +33,7 @@ type Reason uint8
 
 // The reasons for a Spilled outcome.
 const (
-	// Overload means that the step had no free slot within Limits.SpillAfter, or that it is down (see Seen.Away).
+	// Overload means that the step stayed at its concurrency limit for longer than Limits.SpillAfter, or is down (see Seen.Away).
 	Overload Reason = iota + 1
 	// Status means that the step answered with an unsuccessful status, or with an invalid event.
 	Status
@@ -44,9 +44,8 @@ const (
 	Unreachable
 	// Checkpoint means that Limits.Budget is used up.
 	Checkpoint
-	// TooLarge means that the step's input exceeds Limits.Room, or that the sidecar has no space for an event: the step's input,
-	// its answer, or the copy that Slip.Entering asks for. The step may have run, but is not at fault. The next attempt should
-	// bypass the sidecar.
+	// TooLarge means that an event exceeded Limits.Room or did not fit in the sidecar. That event may be the step's input, its answer, or
+	// the input's copy for Slip.Entering. The step may have run, but is not at fault. Retry without the sidecar.
 	TooLarge
 	// NotMine means that the routing slip is invalid or is for another pod. No step was run.
 	NotMine
@@ -72,27 +71,29 @@ func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Un
 // Outcome describes how a chain ended in a pod.
 type Outcome struct {
 	Kind Kind
-	// Event is true if the answer carries an event. A Completed chain carries the final event. A Spilled chain carries the input
-	// of the step at which it stopped, unless that input is the request's own event.
+	// Event is true if the response contains an event: the chain's result, or the next step's input if the chain stopped early. The event
+	// that the dispatcher sent is not sent back.
 	Event bool
 	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool
-	// Entering is the length of the last step's encoded input, which precedes the final event's data in the body; 0 if absent.
+	// Entering is how many bytes at the start of the body hold a copy of the last step's input; 0 if none. The final event's data follows
+	// them.
 	Entering int
 
-	// Step is the index in Slip.Steps at which the chain stopped early. With Slip.Choose it is the number of steps that ran instead.
+	// Step is the index in Slip.Steps at which the chain stopped early. If the sidecar chose the route (Slip.Choose), Step counts the
+	// steps that ran.
 	Step   int
 	Reason Reason
 	Seen   Seen
 
 	// Ran has the timing of each step that answered, starting at Limits.Start.
 	Ran []Timing
-	// Moved is how much of the steps' time was spent transferring large data, with microsecond precision.
+	// Moved is the time spent transferring large event data, to the microsecond. The steps' timings include this time.
 	Moved time.Duration
 	// Referred has bit n set if call n of the chain, counting from 0, got its data by reference.
 	Referred uint64
-	// Order is set only with Slip.Choose. It lists the steps that answered, as indexes into Slip.Steps. For a Spilled chain, the
-	// last entry is the step at which it stopped.
+	// Order lists the steps that answered, as indexes into Slip.Steps. If the chain stopped early (Spilled), the last entry is the step
+	// where it stopped. Order is set only if the sidecar chose the route (Slip.Choose).
 	Order []uint8
 }
 
@@ -115,13 +116,13 @@ type Seen struct {
 	Body []byte
 	// Error is a human-readable message, truncated to MaxSeenError bytes.
 	Error string
-	// Away is true if the step accepts no connections or the pod is stopping. The step has not seen the event, and waiting is
-	// useless. The Reason is Overload, so that dispatchers that predate this field also try another pod.
+	// Away means that the step never got the event, because it is not listening or the pod is stopping. Try another pod instead of
+	// waiting. Older dispatchers ignore this field, so Reason is set to Overload, which also makes them try another pod.
 	Away bool
-	// Ended is true if the step was found to have exited after the call failed. It may have seen the event, or the call may have
-	// used a stale keep-alive connection. The Reason is Unreachable.
+	// Ended means that the call failed, and the step was then found dead. The step may have got the event, or may have died earlier and
+	// left a stale keep-alive connection. Reason is Unreachable.
 	Ended bool
-	// Busy is copied from egress.Result.Busy. If set, the attempt does not count against the step's retries.
+	// Busy means that this attempt does not use up one of the step's retries. It is copied from egress.Result.Busy.
 	Busy bool
 }
 
@@ -134,17 +135,17 @@ const (
 // ErrTimeout is wrapped in the error from Outcome.Result if the step timed out.
 var ErrTimeout = errors.New("no answer within its timeout")
 
-// Older sidecars lack Seen.Away and Seen.Ended, and put these texts after the URL in Seen.Error instead. oldAway means that the
-// first dial failed, and oldEnded that the redial after a closed keep-alive connection failed.
+// Older sidecars report a dead step only through these texts, after the URL in Seen.Error. The first stands for Seen.Away: the dial
+// failed. The second stands for Seen.Ended: a keep-alive connection closed, and the redial failed.
 const (
 	oldAway  = "cannot connect"
 	oldEnded = "kept connection was closed, then: cannot connect"
 )
 
-// Away reports whether the step was not called because it is down, according to Seen.Away or an older sidecar's error text.
+// Away reports whether the step was down, and so was never called. Older sidecars say this only in their error text.
 func (o *Outcome) Away() bool { return o.Seen.Away || o.unreachable(oldAway) }
 
-// Ended reports whether the step had exited when its call failed, according to Seen.Ended or an older sidecar's error text.
+// Ended reports whether the step was found dead after its call failed. Older sidecars say this only in their error text.
 func (o *Outcome) Ended() bool { return o.Seen.Ended || o.unreachable(oldEnded) }
 
 // unreachable reports whether Reason is Unreachable and Seen.Error has the form "post to URL: <text>...".

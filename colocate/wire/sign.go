@@ -20,8 +20,8 @@ var encoding = base64.RawURLEncoding
 type Key struct {
 	// Pod is Slip.Pod.
 	Pod string
-	// Chain is a caller-chosen id for everything else that the slip depends on, such as the chain and its routing table. It must
-	// change whenever the slip would.
+	// Chain is the rest of the cache key, chosen by the caller. It must change whenever the slip's content would, as with new steps or a
+	// new routing table.
 	Chain string
 }
 

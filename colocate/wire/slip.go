@@ -18,14 +18,14 @@ type Slip struct {
 	Namespace string
 	// Expires is the expiry time, in whole seconds. If zero, the slip expires Lifetime after it is signed.
 	Expires time.Time
-	// Entering asks the sidecar to return the last step's input along with the final event. That input becomes the dead letter if
-	// delivering the final event fails. The input is omitted if it is the event that came with the request. If the input is too
-	// large to return, the chain stops before the last step.
+	// Entering asks the sidecar to send back the last step's input too. The dispatcher needs it as the dead letter if the final event
+	// cannot be delivered. The event that the dispatcher itself sent is not sent back. An input that is too large stops the chain before
+	// the last step.
 	Entering bool
 	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool
-	// Choose routes each answer to the step whose conditions (Step.If) it matches, instead of to the next step in the list. Each
-	// step runs at most once, and the chain ends when no step matches. Choose requires Handshake.Chooses.
+	// Choose lets the sidecar pick each next step by matching the last answer against Step.If, instead of going in list order. Each step
+	// runs at most once, and the chain ends when none matches. The sidecar must announce Handshake.Chooses.
 	Choose bool
 	// Steps has between 1 and MaxSteps entries, with distinct UIDs.
 	Steps []Step
@@ -47,11 +47,12 @@ type Step struct {
 	Authorization string
 	// Timeout limits the attempt. If zero, the sidecar's default of 10 min applies.
 	Timeout time.Duration
-	// Reference means that payloads that are not in memory are passed to the step as files. The step may also answer with a file.
+	// Reference passes a payload that is on disk to the step as a file, instead of in the request body. The step may answer with a file
+	// too.
 	Reference bool
-	// HTTPLink makes a payload reference an http URL on loopback. It requires Handshake.HTTPLinks.
+	// HTTPLink gives the step a loopback http URL for the payload, instead of a file URL. The sidecar must announce Handshake.HTTPLinks.
 	HTTPLink bool
-	// TLS is true if the step's address is https. It is only set for sidecars that are themselves reached over TLS.
+	// TLS is true if the step's address is https. A dispatcher sets it only if its own connection to the sidecar uses TLS too.
 	TLS bool
 	// Format is the content mode in which the event is sent.
 	Format egress.Format

@@ -44,8 +44,8 @@ type verified[T any] struct {
 // maxVerified bounds a Verifier's cache, in bytes of header.
 const maxVerified = 2 << 20
 
-// NewVerifier returns a Verifier that trusts no key yet. An empty namespace matches any slip. The prepare callback receives each
-// validly signed slip, in the goroutine that calls Verify, and may still refuse it.
+// NewVerifier returns a Verifier that trusts no key yet. If namespace is empty, it accepts routing slips for any namespace. After checking
+// a signature, Verify calls prepare synchronously to convert the slip to a T or reject it.
 func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *Verifier[T] {
 	return &Verifier[T]{
 		pod: pod, namespace: namespace, prepare: prepare, now: time.Now,

@@ -85,7 +85,7 @@ func (a *Answer) kind() string {
 	return "no event"
 }
 
-// varies reports whether an attribute is expected to differ on every call. id is not listed, as it is not in Event.Attributes.
+// varies reports whether an attribute is expected to differ on every call. The event id differs too, but is never in Event.Attributes.
 func varies(name string) bool {
 	switch name {
 	case "time", "traceparent", "tracestate", "deliverat", "dataref":

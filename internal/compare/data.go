@@ -77,7 +77,8 @@ func inText(a, b []byte) []difference {
 	}}
 }
 
-// walk compares two JSON values recursively. All elements of an array share one path, so that differences can be counted per path.
+// walk compares two JSON values recursively. Paths omit array indexes, so the same difference in several elements is counted under one
+// path.
 type walk struct{ found []difference }
 
 func (w *walk) compare(at string, a, b any) {

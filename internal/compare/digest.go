@@ -27,7 +27,8 @@ func digestOf(e *event.Event) (Digest, bool) {
 
 // Digests is a payload store for large answers that keeps only their digest and size.
 type Digests struct {
-	// InMemory returns the size up to which data stays in memory, and Most the maximum size accepted, both in bytes.
+	// InMemory returns the size in bytes above which only an answer's digest is kept. Most returns the size of the largest answer
+	// accepted.
 	InMemory func() int
 	Most     func() int64
 }

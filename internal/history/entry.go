@@ -14,8 +14,8 @@ type Key struct {
 	Run string `json:"run,omitempty"`
 }
 
-// Entry returns the ID that Sidestep gave the accepted event behind this run. Key.Run is that ID, usually followed by a dot and a
-// suffix, because one event may enter a flow several times.
+// Entry returns Sidestep's internal ID of the event that started this run. One event can start several runs of a flow, so Key.Run is
+// usually "<entry>.<suffix>".
 func (k Key) Entry() string {
 	entry, _, _ := strings.Cut(k.Run, ".")
 	return entry
@@ -43,8 +43,8 @@ func Statuses() []Status { return []Status{Completed, Faulted, Unknown, Unfinish
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
-// CaughtLabel is "true" for a run with a Caught step. It is a label so that the index of labels finds such runs. It does not
-// count towards MaxLabels, and users cannot define a label with this name.
+// CaughtLabel is set to "true" on runs that caught an error, so that the label index can find them. Users cannot set it, and it does not
+// count towards MaxLabels.
 const CaughtLabel = "sidestep.dev/caught"
 
 // OtherBranches is the Entry.Branch value that stands for all unfinished branches of the run.
@@ -61,7 +61,7 @@ type Entry struct {
 	Activation string `json:"stint,omitempty"`
 	// Branch names a part of the run that ends independently, such as one of several Triggers. It is usually empty.
 	Branch string `json:"branch,omitempty"`
-	// Opens lists the branches that this activation started. Each is Unfinished until an entry sets its status.
+	// Opens lists the branches that started during this entry. Each counts as Unfinished until an entry gives its status.
 	Opens []string `json:"opens,omitempty"`
 	// Seq orders the entries of a branch: the highest Seq determines the status. Ended breaks ties.
 	Seq int64 `json:"seq,omitempty"`
@@ -70,8 +70,8 @@ type Entry struct {
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
-	// Caller is the key under which the run's answer is stored for the sender. It must not be shown to users. WorkflowID is
-	// $workflow.id. Caller, WorkflowID and Type are set in the run's first entry.
+	// Caller is the key for fetching the run's stored answer, and must not be shown to users. WorkflowID is $workflow.id. Both, and Type,
+	// are set in the run's first entry.
 	Caller     string `json:"caller,omitempty"`
 	WorkflowID string `json:"workflowId,omitempty"`
 	// Kind is the kind of flow, such as "Workflow" or "Sequence".
@@ -153,8 +153,8 @@ type Step struct {
 	Took time.Duration `json:"tookNs,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
-	// Times is how often the task started, with 0 meaning once. In a series of steps of kind Task, as in a loop, all starts of the same
-	// task are merged into one Step.
+	// Times is how often the task started; 0 means once. Within consecutive steps of kind Task, as a loop produces, each task is listed
+	// once with this count.
 	Times int `json:"times,omitempty"`
 	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`

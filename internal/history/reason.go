@@ -52,7 +52,8 @@ func Reason(status int, err, answer string) string {
 
 const hungUp = "it closed the connection without an answer"
 
-// clusterService matches the address of a Kubernetes Service, where a mesh proxy may reset connections that lack mTLS.
+// clusterService matches the address of a Kubernetes Service. A connection reset at such an address may come from a mesh that requires
+// mTLS.
 var clusterService = regexp.MustCompile(`://[^/]+\.svc([.:/]|$)`)
 
 // envoyLostStep matches the error body that an Envoy proxy sends when the step behind it is unreachable or has hung up.

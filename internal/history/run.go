@@ -17,8 +17,8 @@ type Run struct {
 	Definitions map[string]string `json:"definitions,omitempty"`
 }
 
-// NumberAttempts renumbers the attempts of each step so that no two share a number. The engine repeats a number when a busy
-// server refuses a call, because that uses up no retry. Workflow calls already have distinct numbers, and are left alone.
+// NumberAttempts gives each attempt at a step its own number. The engine can record a number twice, because a call that a busy server
+// refuses does not count as an attempt. Workflow calls need no renumbering.
 func (r *Run) NumberAttempts() {
 	type leg struct {
 		branch, subscription string
@@ -67,8 +67,8 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if history has both.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	// Only a run's first entry sets Type, so history has the start if Type is set. A run that began inside a pod never gets a Type. So
-	// unless the flow is a workflow, also assume that history has the start if it has any call.
+	// History may lack the run's first entry, which is the one that sets Type. Runs that begin in a sidecar's pod never have a Type, so
+	// outside workflows any recorded call counts as the start.
 	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }
@@ -86,8 +86,8 @@ type Standing struct {
 	At     int64  `json:"t"` // Unix microseconds
 	Status Status `json:"s"`
 	Error  *Error `json:"e,omitempty"`
-	// Death is set if the branch became a dead letter and was then dropped. It is the Seq of the entry that recorded the dead
-	// letter. At and Error are kept from that entry.
+	// Death remembers a branch's failure after its dead letter is dropped. It is the Seq of the entry that recorded the failure, which
+	// also supplies At and Error.
 	Death int64 `json:"d,omitempty"`
 }
 

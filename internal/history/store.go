@@ -60,7 +60,7 @@ type Query struct {
 	// Since (inclusive) and Until (exclusive) bound the run's start time.
 	Since time.Time `json:"since,omitzero"`
 	Until time.Time `json:"until,omitzero"`
-	// EndedSince and EndedUntil bound the run's end in the same way. An unfinished run matches neither.
+	// EndedSince (inclusive) and EndedUntil (exclusive) bound the run's end time. Setting either excludes unfinished runs.
 	EndedSince time.Time `json:"endedSince,omitzero"`
 	EndedUntil time.Time `json:"endedUntil,omitzero"`
 	// Labels must all match. A value such as 19.90 is retried as the number 19.9 if no run has the exact text.

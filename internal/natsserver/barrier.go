@@ -38,7 +38,8 @@ const (
 	barrierTimeout = 10 * time.Second
 )
 
-// Mark returns the payload of the marker message that must be published before a new consumer's first message.
+// Mark returns the body of a message that announces a new consumer to the stream's replicas. Publish it before the first message for that
+// consumer.
 func Mark(consumer string, created time.Time) []byte {
 	return fmt.Appendf(nil, markPrefix+markFormat, consumer, created.UnixNano())
 }
@@ -46,8 +47,8 @@ func Mark(consumer string, created time.Time) []byte {
 // ConsumerNames asks the cluster's leader for the consumers of a stream.
 type ConsumerNames func(ctx context.Context, stream string) ([]string, error)
 
-// Barriers pauses each stream replica on a server until the server knows the stream's consumers. It hooks into debug logging, so
-// set it as the server's logger, with debug enabled, before the server starts.
+// Barriers keeps a NATS stream replica from dropping messages for consumers that its server has not heard of yet, by pausing the replica
+// until it has. It hooks in through debug log messages. Install it as the server's logger, with debug on, before the server starts.
 type Barriers struct {
 	server.Logger
 	server *server.Server
@@ -94,8 +95,8 @@ func (all *Barriers) Debugf(format string, v ...any) {
 	}
 }
 
-// barrier pauses one stream replica. It hides the entries in the Raft apply queue by moving the read position past them. The
-// entries stay in the queue so that the server can still discard them when it reverts to a snapshot.
+// barrier pauses one stream replica, by moving the read position of its Raft apply queue past the pending entries. Removing the entries
+// instead would keep the server from discarding them when it reverts to a snapshot.
 type barrier struct {
 	*Barriers
 	stream string
@@ -134,8 +135,8 @@ func (all *Barriers) install(stream, group string) {
 	}
 }
 
-// inspect pauses the queue if an entry announces a new consumer. It is the queue's size callback, called before each append with
-// b.mu held.
+// inspect pauses the Raft apply queue when an entry announces a new consumer. To see each entry, it poses as the queue's size callback,
+// which runs before each append with b.mu held.
 func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 	if committed != nil {
 		for _, e := range committed.Entries {
@@ -205,7 +206,8 @@ func (b *barrier) waitFor(markers []marker) bool {
 		if !drops || !slices.ContainsFunc(markers, lacks) {
 			return true
 		}
-		// An awaited consumer may have been deleted, so also stop waiting once we have all consumers that the cluster's leader lists.
+		// A consumer that was deleted meanwhile will never arrive. So it is also enough to have every consumer that the cluster's leader
+		// knows.
 		if cluster = b.askLeader(cluster); cluster != nil && cluster.reached(b.server, own) {
 			return true
 		}
@@ -227,8 +229,8 @@ type clusterView struct {
 	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader asks the cluster's leader for the stream's consumers. If "known" is nil, it returns them as a new view. Otherwise it only
-// removes the consumers that no longer exist from that view. If the request fails, the view is returned unchanged.
+// askLeader gets the stream's consumers from the cluster's leader. Pass nil the first time, and the previous result after that. Later
+// calls only drop deleted consumers, and never add new ones. On failure it returns known.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // Time out early, as a cluster without a leader never answers.
 	defer cancel()
@@ -245,8 +247,8 @@ func (b *barrier) askLeader(known *clusterView) *clusterView {
 	return known
 }
 
-// reached reports whether server s has all of v's consumers and has applied the cluster's Raft log up to v.index. Comparing names
-// alone is not enough: a consumer may have been recreated, or v's list may have come from s itself while s was lagging.
+// reached reports whether server s has caught up with v. Having consumers of the same names is not enough, since one may have been
+// recreated, or a lagging s may itself have supplied v's list. So s must also have applied the cluster's Raft log up to v.index.
 func (v *clusterView) reached(s *server.Server, own map[string]int64) bool {
 	last, applied, ok := clusterProgress(s)
 	return ok && applied >= min(v.index, last) &&

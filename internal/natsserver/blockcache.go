@@ -6,9 +6,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// The server normally caches a 4 MiB block through a weak pointer, so the garbage collector can free it. But a block that is read
-// while being written keeps a strong pointer until it has been idle for ten seconds. Records that are read but not removed, such
-// as the parts of a join, can thus pin ten seconds' worth of writes in memory.
+// This file keeps the NATS server's cache from holding ten seconds' worth of writes. Normally the garbage collector may free a cached 4
+// MiB block. But a block that is read while being written stays pinned until it has been idle for ten seconds. That adds up when records
+// are read but not removed, as in a join.
 
 const (
 	// keptBlocks is how many full blocks stay cached for slightly lagging readers, in addition to each stream's current block.

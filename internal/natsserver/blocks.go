@@ -20,10 +20,12 @@ type blocks struct {
 	log   *slog.Logger
 	store server.StreamStore
 
-	// syncing locks out the server's own periodic sync, which clears a block's needSync flag before the data is on disk.
+	// syncing keeps our sync from overlapping the server's periodic one. That one marks a block as synced before its data is on disk,
+	// which would mislead us.
 	syncing *sync.Mutex
 	synced  uint64 // the last sequence that is on the disk; guarded by syncing
-	// gated is true once the stream's responses wait for our syncs. Until then the stream must sync every write itself.
+	// gated is true once a gate holds back the stream's acks and deliveries until we have synced. Before that, the stream must fsync each
+	// write itself.
 	gated atomic.Bool
 
 	mu                      *sync.RWMutex // guards the fields below
@@ -34,8 +36,8 @@ type blocks struct {
 	failure                 *error
 	stored                  *server.StorageUpdateHandler
 	syncAlways, syncOnFlush *atomic.Bool
-	// oldest is the index of the first block that may have unsynced writes. shared is true while the stream relies on us to sync.
-	// To change either field, hold both mutexes (syncing and mu).
+	// oldest is the index of the first block that may have unsynced writes. The shared flag means that we fsync for the stream. Hold both
+	// syncing and mu to change either field.
 	oldest uint32
 	shared bool
 }
@@ -73,9 +75,8 @@ func (b *blocks) mayShare() bool {
 	return b.mayShareLocked()
 }
 
-// mayShareLocked reports whether several of the stream's writes can safely share one fsync. That is unsafe if a new message evicts an old
-// one, as in the catalog: the removal could reach the disk first, and a power failure would lose both messages. It is also unsafe with
-// atomic batches, which change the sync mode themselves.
+// mayShareLocked reports whether it is safe to batch this stream's fsyncs. It is not if new messages evict old ones: the eviction could
+// reach the disk first, and a power failure would lose both. Nor is it with atomic publishes, which change the sync mode themselves.
 func (b *blocks) mayShareLocked() bool {
 	c := b.config
 	return b.options.SyncAlways && !b.options.AsyncFlush && c.Replicas == 1 && !c.AllowAtomicPublish &&
@@ -99,8 +100,8 @@ func (b *blocks) takeOver() {
 	}
 	b.shared = true
 	if notify := *b.stored; b.config.AllowRollup && notify != nil {
-		// A rollup message, such as an object's new metadata, removes its subject's previous message. Sync the new message first, so that
-		// a power failure cannot lose both.
+		// With rollups, a new message deletes the previous one on its subject. Sync the new message before that happens, or a power
+		// failure could lose both.
 		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
 			if messages > 0 && b.store.SubjectsTotals(subject)[subject] > 1 {
 				_, _ = b.sync(false) // Ignoring the error is safe: after a failed sync, the stream removes nothing.
@@ -124,7 +125,8 @@ func (b *blocks) afterStoring(do func(sequence uint64)) {
 	}
 }
 
-// wantTending reports whether the last block has unsynced writes, or the stream needlessly syncs every write itself.
+// wantTending reports whether to run a sync even though no client waits for one. It may be needed to flush the last block, or to turn the
+// server's fsync per write off again.
 func (b *blocks) wantTending() bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -140,8 +142,8 @@ func (b *blocks) wantTending() bool {
 	return *last.needSync
 }
 
-// sync flushes all messages to disk and returns the last sequence. If tidy is true, it flushes all removals too. An error stops
-// the stream from storing anything more, because the operating system may have dropped the unwritten data.
+// sync flushes all messages to disk, and returns the last one's sequence. With tidy it flushes deletions too. After an error the stream
+// refuses new messages, because a failed fsync may have lost data.
 func (b *blocks) sync(tidy bool) (last uint64, err error) {
 	b.syncing.Lock()
 	defer b.syncing.Unlock()

@@ -20,8 +20,8 @@ func raftNode(s *server.Server, group string) server.RaftNode {
 	return (*pointer[map[string]server.RaftNode](v, "raftNodes"))[group]
 }
 
-// clusterProgress returns the last index and the applied index of the cluster's Raft log. ok is false if there is no leader. It
-// is also false during recovery or catch-up, because the server then counts entries as applied too early.
+// clusterProgress returns the last and the applied index of the cluster's Raft log, and whether they can be trusted. They cannot without a
+// leader. Nor can they during recovery or catch-up, when the server counts entries as applied too early.
 func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
 	node := raftNode(s, "_meta_")
 	if node == nil {
@@ -54,8 +54,8 @@ func applies(node server.RaftNode) bool {
 	return field(queue, "elts").Len() > 0 || atomic.LoadInt64(pointer[int64](queue, "inprogress")) > 0
 }
 
-// consumersOf returns the creation time of each consumer of the named stream on s. "drops" is true if the stream is unknown or has
-// interest retention, which discards the messages that match no consumer.
+// consumersOf returns when each consumer of the named stream on s was created. It also reports whether the stream drops messages that
+// match no consumer (interest retention). An unknown stream is assumed to drop them.
 func consumersOf(s *server.Server, name string) (created map[string]int64, drops bool) {
 	var stream reflect.Value
 	readLocked(accountStreams(s), func(js reflect.Value) {

@@ -8,9 +8,9 @@ import (
 	"unsafe"
 )
 
-// gate holds back a stream's confirmations and deliveries until the stream's messages are on disk. Both pass through the stream's
-// outbox, a queue that calls a size function for each entry and rejects oversized entries. The gate installs itself as that
-// function: it saves each entry, reports the entry as too large, and appends it to the outbox after the sync.
+// gate delays a stream's publish acks and deliveries until their messages are on disk. NATS sends both through the stream's outbox, a
+// queue that rejects entries which a callback reports as too large. The gate abuses that callback: it keeps each entry, has the queue
+// reject it, and enqueues it itself after the fsync.
 type gate struct {
 	blocks *blocks
 	layout entryLayout
@@ -28,14 +28,14 @@ type gate struct {
 	tidy        bool      // the next sync must also cover removals, which no client waits for
 }
 
-// The outbox rejects entries larger than outboxLimit. To keep an entry out, the gate reports the constant "refused" as its size.
+// The gate keeps an entry out of the outbox by reporting a fake size (refused) that exceeds the outbox's limit.
 const (
 	outboxLimit = 1
 	refused     = 2
 )
 
-// A message is synced at once, without batching, if its stream has been idle for long enough. That idle time is the last sync's duration
-// times the number of messages in it, because a large batch suggests that more will follow. longestPause caps the multiplier.
+// A message on an idle stream is synced at once, not batched. A stream counts as idle after (last sync's duration) * min(messages in that
+// sync, longestPause). A larger batch means a longer wait, because more messages are likely to follow.
 const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
@@ -61,7 +61,8 @@ func installGate(outbox reflect.Value, b *blocks) *gate {
 	return g
 }
 
-// hold is the outbox's size callback. It holds an entry back unless the entry's message is already synced. The caller has locked g.mu.
+// hold delays an outgoing ack or delivery until its message is on disk. The stream's outbox calls it, with g.mu held, to get an entry's
+// size. Returning refused keeps the entry out of the outbox.
 func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	allSynced := g.last > 0 && g.last <= g.synced
 	if !g.running && (g.layout.deliversUpTo(entry, g.synced) || allSynced && g.layout.confirms(entry)) {
@@ -88,8 +89,8 @@ func (g *gate) stored(sequence uint64) {
 	}
 }
 
-// tend starts a sync if the stream is idle and has unsynced deletions. It reports whether the stream was busy since the last
-// call. A busy stream needs no extra sync, because its next message causes one.
+// tend flushes an idle stream's deletions to disk. A busy stream needs no help, because each new message causes a sync. It reports whether
+// the stream was busy since the last call.
 func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
@@ -140,8 +141,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered moves the deliveries of already synced messages from g.held to the given slice, so that they need not wait for another sync.
-// A delivery may overtake publish confirmations, but any other waiting entry blocks the deliveries behind it.
+// takeCovered spares deliveries another wait if their messages are already on disk, by moving them from g.held to entries. They may
+// overtake waiting publish acks, but nothing else.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {

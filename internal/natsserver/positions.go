@@ -10,13 +10,12 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// positionInterval is how often the consumers of a busy stream persist their positions. The server's default is ten times as
-// often, at two syncs each, which often costs more than the messages do. The delay is safe: no message waits for a position to be
-// written, and a fully acked message is removed regardless.
+// positionInterval is how often a busy stream's consumers save their positions. NATS would save ten times as often, with two fsyncs each,
+// which can cost more than the messages. Saving late is safe: no message waits for it, and acked messages are deleted anyway.
 const positionInterval = time.Second
 
-// positions throttles the state writes of a stream's consumers. A consumer normally wakes its writer goroutine through a channel.
-// While the stream is busy, we substitute our own channel and forward the signal once per positionInterval.
+// positions limits how often a busy stream's consumers save their state to disk. A consumer requests a save by signalling its writer
+// goroutine on a Go channel. We swap in our own channel, and pass the signal on once per positionInterval.
 type positions struct {
 	mu        *sync.RWMutex // guards consumers
 	consumers *[]server.ConsumerStore
@@ -42,7 +41,8 @@ func positionsOf(files reflect.Value) *positions {
 	}
 }
 
-// tend throttles a stream's consumers while the stream is busy, and stops once it is idle. Call tend every tendInterval.
+// tend limits how often consumers save their positions to disk while the stream is busy, and lifts the limit once it is idle. Call it
+// every tendInterval.
 func (p *positions) tend(busy bool) {
 	p.busy = p.busy || busy
 	if p.calls++; p.calls%callsOfATurn != 0 {
@@ -83,7 +83,7 @@ func pace(store reflect.Value) pacedConsumer {
 	return c
 }
 
-// passOn wakes the writer if the consumer's position has changed. If release is true, passOn also restores the original channel.
+// passOn forwards the consumer's pending save request, if any, to its writer goroutine. With release it also ends the throttling.
 func (c pacedConsumer) passOn(release bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

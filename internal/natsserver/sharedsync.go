@@ -72,7 +72,8 @@ type tended struct {
 	positions *positions
 }
 
-// tend switches new streams to shared syncs, and maintains the known streams. It returns all of these, keyed by fileStore address.
+// tend turns on batched fsyncs for new streams, and does the periodic upkeep of all streams that have them. Pass the result as known in
+// the next call.
 func tend(s *server.Server, known map[unsafe.Pointer]tended, log *slog.Logger) map[unsafe.Pointer]tended {
 	all := make(map[unsafe.Pointer]tended, len(known))
 	for _, stream := range fileStreamsOf(s) {

@@ -53,8 +53,8 @@ type brokers struct {
 	payloads   atomic.Pointer[claimcheck.Checkroom]
 	logger     *slog.Logger
 
-	// wanted is the configuration in the files. active is the last configuration whose backends could all be opened. homes
-	// assigns logs to backends according to the active configuration.
+	// wanted is the configuration in the YAML files. It becomes active once all its backends are open. The homes field gives each log's
+	// backend under the active configuration.
 	wanted, active atomic.Pointer[manifest.Config]
 	homes          atomic.Pointer[backends.Homes]
 	opening        sync.Mutex    // held while backends are opened or closed, and while active changes
@@ -67,7 +67,7 @@ type brokers struct {
 	unreachable, formerDown atomic.Bool
 	// pinned is the ID of the backend whose server also stores payloads, or nil. That backend is never closed as unused.
 	pinned atomic.Pointer[string]
-	// held counts the logs that are not moved because their channels were removed and nothing reads them.
+	// held counts the logs that stay on their old backend, because their channels were removed and nothing reads them.
 	held atomic.Int64
 	// behind mirrors len(state.behind) for the metrics: the number of namespaces that other processes have moved to another backend.
 	behind  atomic.Int64
@@ -98,7 +98,8 @@ func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *
 func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	if err := b.openWanted(ctx); err != nil {
-		// If a newly configured backend is down, start with the previous backends. A running process would keep using them too.
+		// The configuration may name a new backend that is down. Start with the previous backends, as we would keep them after a live
+		// reload.
 		former := b.state.withFormerBackends(c)
 		if former == nil || !errors.Is(err, backend.ErrUnavailable) || b.activate(ctx, former) != nil {
 			return err
@@ -110,8 +111,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// Fail if one of the log's backends cannot be opened. The exception is an unordered log whose previous backend is down,
-			// because new events are allowed to overtake the events stored there.
+			// An unordered log can start while a former backend is down, because new events may overtake those stored there. Any other
+			// failure to open a backend stops startup.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}
@@ -153,8 +154,8 @@ func (s *state) withFormerBackends(c *manifest.Config) *manifest.Config {
 
 var errNoAddress = errors.New("the state file lacks its address")
 
-// openEarlier opens a backend that still has logs according to the state file. A state file from an earlier release may lack the
-// backend's settings. They are then taken from c, if c has a section that describes the same backend.
+// openEarlier opens a previously used backend that still has logs, with the settings in the state file. Older state files may lack them,
+// so it falls back to c's section for the same backend.
 func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config) error {
 	spec := b.state.Brokers[id]
 	if spec.Kind == "" {
@@ -430,7 +431,7 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 			// The channel was removed in the meantime. Delete any log that the move has just created.
 			errs = append(errs, b.swap.Forget(ctx, m.log.Name, m.to))
 		case !old.Equal(m.next):
-			// Keep the state's partition counts, because the files may have changed them since m.next was computed.
+			// The partition counts in m.next may be stale, if the YAML files have changed meanwhile. Keep the current ones.
 			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing
 			b.state.Places[m.log.Name] = m.next
 			b.notePayloadServer(old, m.next)

@@ -26,7 +26,7 @@ const claimFolder = "claims"
 type claimLedger struct {
 	state *state
 	lock  sync.Locker // guards state
-	// stores caches state.ClaimStores, so that a reload can read it without the lock, which is held while channels are deleted.
+	// stores is a lock-free copy of state.ClaimStores. Without it, a reload would wait for the lock while channels are being deleted.
 	stores atomic.Pointer[[]string]
 }
 
@@ -82,7 +82,8 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		},
 	}
 	p.claims, err = payloadstores.Open(ctx, url, config)
-	// If a newly configured store is down, start with the previous one, as a running process would keep it too. p.follow retries.
+	// The configuration may name a new store that is down. Start with the previous store, as we would keep it after a live reload. The new
+	// one is retried in p.follow.
 	if known := p.state.ClaimStores; err != nil && !errors.Is(err, payloadstores.ErrURL) && p.files != nil && len(known) > 0 && known[0] != url {
 		p.pending = p.set
 		p.claims, err = payloadstores.Open(ctx, known[0], config)
@@ -94,7 +95,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	return channel.NewClaims(channel.ClaimsConfig{Room: p.claims.Room(), LinkBase: p.base(), SpoolDir: p.Data})
 }
 
-// syncsPayloads reports whether payload files must be synced to disk. They must survive a power loss if the log does.
+// syncsPayloads reports whether to fsync payload files. That is needed if the records that refer to them survive a power loss.
 func syncsPayloads(c *manifest.Config) bool {
 	return c.NATS.SyncAlways || onExternalBackend(c)
 }

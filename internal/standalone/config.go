@@ -38,8 +38,8 @@ type Config struct {
 	Env map[string]string
 	// JSON prints each address as a line of JSON instead of text.
 	JSON bool
-	// DiscardRemoved discards the events of flows that were removed from the files, unless the events can be delivered within
-	// dispatch.drainOnDelete. If it is false, the events are kept until the flow is added again.
+	// DiscardRemoved drops the events that a removed flow has not delivered within dispatch.drainOnDelete. By default they are kept until
+	// the flow is added to the files again.
 	DiscardRemoved bool
 	// ShowPayloads lets the admin web page show the data of events.
 	ShowPayloads bool

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// Counting the events of removed channels holds the reconciler's lock, for seconds on a busy backend. A change to the YAML files
-// therefore interrupts the count. If the change had to wait, it could merge with the next change, and stored events could then
-// not be matched to their steps.
+// An edit of the YAML files interrupts any count of removed channels' events, because a count can hold the reconciler's lock for seconds.
+// Edits must not wait that long: two of them could be applied as one, and stored events could then no longer be matched to their steps.
 
 // fullCountInterval is how long file changes may keep interrupting the counting of events. After that, one count runs to its end.
 const fullCountInterval = time.Minute

@@ -23,9 +23,8 @@ const storeFolder = "jetstream"
 // server's only client.
 const embeddedAckWait = 5 * time.Second
 
-// openEmbedded returns a function that starts the embedded server in the given data folder, and connects to it. The usual timeout
-// for opening a backend does not apply, because the server answers only after it has read its whole log. Only the given context,
-// which is the process's, cancels the wait.
+// openEmbedded returns a function that starts the embedded NATS server in the data folder, and connects to it. The server must first read
+// its whole log, so there is no timeout. Only the process's context, life, cancels the wait.
 func openEmbedded(life context.Context, data string, p *progress) backends.Open {
 	return func(ctx context.Context, s backends.Spec, logger *slog.Logger) (backend.Backend, error) {
 		unlock, err := lockStore(ctx, data)
@@ -86,8 +85,8 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	for {
 		b, err := natsbackend.Connect(life, natsbackend.Config{
 			Server: server, Replicas: 1, Memory: s.NATS.Memory, AckWait: embeddedAckWait, Logger: logger,
-			// Create a log's consumers only when its first record arrives. With SyncAlways, create them up front, so that they are on disk
-			// by then.
+			// Normally a log's consumers are created lazily, with its first record. With SyncAlways they must be on disk before that
+			// record.
 			LateGroups: !s.NATS.SyncAlways,
 		})
 		if err == nil || life.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -97,9 +96,9 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	}
 }
 
-// headStart returns the function for channel.Config.HeadStart, which lets delivery begin while the event is still being written.
-// It allows that only on the embedded store, which no other process reads, and only if the store syncs each write. c is the
-// configuration at startup, because changing the sync mode needs a restart.
+// headStart returns channel.Config.HeadStart, which says whether delivery may begin while the event is still being written. That is
+// allowed on the embedded store, which no other process reads, if it fsyncs each write. Pass the startup configuration as c, because the
+// sync mode changes only on restart.
 func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 	embedded := backends.SpecOf(c, manifest.BackendEmbedded).ID()
 	if !c.NATS.SyncAlways {

@@ -21,10 +21,9 @@ var starting struct {
 	n, usual int
 }
 
-// collectOften makes the garbage collector run more often until started is called. Starting thousands of channels creates four
-// times as much garbage as live data, scattered among the live objects. With the usual target, a tenth of the heap ends up as
-// holes, which cannot be returned to the OS and which an idle process never fills. The extra CPU time is affordable, because
-// startup mostly waits for the disk.
+// collectOften lowers GOGC until started is called, to avoid heap fragmentation. Starting thousands of channels scatters much garbage
+// among live objects. With the usual GOGC, that leaves a tenth of the heap as holes that cannot go back to the OS. The extra CPU is
+// affordable, because startup mostly waits for the disk.
 func collectOften() (started func()) {
 	starting.Lock()
 	defer starting.Unlock()

@@ -19,11 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// forever is the deadline that marks a removed channel or subscription as held. An object is held if it still has events after
-// dispatch.drainOnDelete: its logs and groups stay, but nothing reads them. Delivery resumes if the object is added to the files
-// again.
-//
-// An older release treats this value as an ordinary drain deadline, so it delivers the events rather than losing them.
+// forever is a special drain deadline, for a removed channel or subscription that still had events after dispatch.drainOnDelete. Such an
+// object is "held": its events are kept but not delivered, until it is added to the files again. Older releases see only a distant
+// deadline, so they deliver the events rather than lose them.
 var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // heldPoll is how often the undelivered events of removed, stopped channels are recounted. The interval can be long, because the
@@ -37,8 +35,8 @@ const recountTimeout = 2 * time.Second
 // "namespace/name" or a subscription's UID.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns the copy of t that the dispatcher runs. Removed channels and subscriptions that have stopped delivering but still store
-// events go into Table.Held. The dispatcher does not start them, because even an idle subscription costs memory.
+// served returns the copy of t for the dispatcher to run. Removed channels and subscriptions that only keep leftover events move to
+// Table.Held. That keeps them from being started, since even an idle subscription costs memory.
 func (s *state) served(t *channel.Table) *channel.Table {
 	leftovers := make(map[string][]*channel.Channel) // keyed by the original channel
 	for _, c := range t.Channels {
@@ -67,7 +65,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c with only the subscriptions that do not run, which are those missing from the second channel.
+// heldOf returns a copy of c with only its stopped subscriptions. The argument served is the copy with the running ones.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -79,8 +77,8 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c with only the subscriptions that may run. It omits removed subscriptions that have stopped delivering. On an ordered
-// channel it also omits a re-added subscription while the given channels still store its older events, which must be delivered first.
+// servedOf returns c with only the subscriptions that may deliver now. A removed subscription may not, once it has stopped draining. On an
+// ordered channel, a subscription that was added again must wait until its old events in leftovers have been delivered.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {
@@ -116,7 +114,7 @@ type counted struct {
 	logged bool
 	// foreign lists consumer groups that other processes have created in the log. Their events are counted too.
 	foreign []string
-	// inner counts the events inside the flows called by this channel's steps. The field "searched" is when they were counted.
+	// inner is how many of this channel's events are inside nested flows, as counted at the time in searched.
 	inner    int64
 	searched time.Time
 }

@@ -52,8 +52,8 @@ func (s *state) identify(want *channel.Table) *channel.Table {
 	return out
 }
 
-// position returns the UID that names sub's consumer group on c's log. It prefers the UID that sub had in c's previous version, "was", and
-// falls back to sub.UID. If a removed subscription still uses sub.UID, according to either map, it generates a new UID.
+// position picks the UID that names sub's consumer group on c's log. A subscription that was in the channel's previous version (was) keeps
+// its UID. Any other gets sub.UID, or a fresh UID if a removed subscription still uses that one.
 func (s *state) position(was, c *channel.Channel, sub *channel.Subscription, taken, held map[string]string) string {
 	if was != nil {
 		for _, old := range was.Subscriptions {

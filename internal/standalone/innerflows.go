@@ -11,11 +11,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// A step can call another flow, the inner flow. A removed flow is not deleted while any of its events are in inner flows. An
-// event that returns after the removed flow has stopped delivering becomes a dead letter of the inner flow, but is still counted
-// as an event of the removed flow.
+// A step of an outer flow can call another flow, the inner flow. If the outer flow is removed, it is kept while any of its events are
+// still in inner flows. An event that returns after the outer flow has stopped becomes a dead letter of the inner flow, and still keeps
+// the outer flow from being deleted.
 
-// innerPoll is how often a draining flow is checked for events that are still in the flows that it has called.
+// innerPoll is how often we check whether a removed flow still has events inside the nested flows that it called.
 const innerPoll = 2 * time.Second
 
 // callsFlows reports whether r is a removed channel with a step that calls another flow.
@@ -39,7 +39,8 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned redrives the events that became dead letters because an inner flow could not return them to a removed channel.
+// redriveReturned retries the events that could not return from a nested flow because the calling channel had been removed. They are dead
+// letters of the nested flow.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

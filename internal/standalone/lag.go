@@ -17,8 +17,8 @@ func groupsOf(log string, subs []*channel.Subscription) []channel.Group {
 	return groups
 }
 
-// eachLag passes to report() the lag of each group in its main log, and in any of its side logs that are in the given list.
-// Groups that do not exist are skipped.
+// eachLag calls report with the lag of each consumer group: once for its main log, and once for each of its side logs in sides. Groups
+// that do not exist are skipped.
 func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sides []string, report func(channel.Group, backend.Lag)) error {
 	of := make(map[channel.Group]bool, len(groups))
 	for _, g := range groups {

@@ -26,8 +26,8 @@ import (
 // removed and added again, and for a channel that was removed from a flow that still exists.
 var untilEmpty = forever.AddDate(-1, 0, 0)
 
-// leftoversOf returns the channel that stores the remaining events of sub after its removal from c. The subscription keeps its
-// UID, because the progress headers of its events refer to that UID.
+// leftoversOf returns the channel that stores sub's undelivered events after sub is removed from c. The subscription keeps its UID,
+// because the events' headers record their progress under that UID.
 func leftoversOf(c *channel.Channel, sub *channel.Subscription) *channel.Channel {
 	return &channel.Channel{
 		Namespace: c.Namespace, Name: c.Name + "/" + sub.UID, URL: c.URL, Ordered: c.Ordered, Draining: true,
@@ -51,8 +51,8 @@ func leftoversFrom(c *channel.Channel) (string, bool) {
 	return c.Namespace + "/" + name, ok
 }
 
-// revivedLeftovers checks whether c stores the events of a removed subscription that is back in the given table. If so, it
-// returns a copy of c with the subscription's new settings. Otherwise it returns nil.
+// revivedLeftovers handles a subscription that was removed and then added again. If c stores that subscription's old events, it returns a
+// copy of c that delivers them with the new settings. For any other channel it returns nil.
 func revivedLeftovers(c *channel.Channel, want *channel.Table) *channel.Channel {
 	from, leftovers := leftoversFrom(c)
 	if !leftovers {
@@ -93,8 +93,8 @@ func (l *reconciler) createLeftovers(ctx context.Context, r removal) error {
 	return l.add(ctx, to, forever)
 }
 
-// moved reports whether all records of a removed subscription have been moved to their separate log. The first call starts the
-// move in the background, and later calls poll it.
+// moved reports whether a removed subscription's undelivered events have all been moved to a log of their own. It does not block: the
+// first call starts the move, and later calls check on it.
 func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 	done := l.moves[r.key()]
 	if done == nil {

@@ -16,16 +16,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// This file finds "lost positions": channels after a flow's last step that exist only on the backend, and may still have events.
-// A process with a shared key keeps no copy of its state on the broker. If it starts with a new data folder and a shortened
-// Sequence, it therefore does not know of the removed steps' channels.
+// This file recovers "lost positions": the channels of steps that were cut from the end of a flow, and may still have events. A process
+// that starts with --key and a new data folder does not know of them, because with --key no copy of the state is kept on the broker.
 
-// forgottenStep is an unreachable URL that stands in for a removed step whose address is unknown. Most events skip that step, but
-// skipping needs the list of steps in the event's record. An event without that list fails at this URL and becomes a dead letter.
+// forgottenStep is an unreachable placeholder URL for a removed step whose address is unknown. Most events carry a list of their flow's
+// steps, which lets them skip the removed step. The others fail at this URL and become dead letters.
 const forgottenStep = "http://127.0.0.1:0/removed-step"
 
-// findLostPositions acts only if the state is empty. It looks on the backend for the channels of removed steps, and adds them to
-// the state so that they drain.
+// findLostPositions recovers the channels of removed steps, which a process that starts with an empty state knows nothing about. It finds
+// them on the backend and adds them to the state, so that their events are delivered.
 func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table) error {
 	if l.state.shared == nil || len(l.state.Table.Channels) > 0 {
 		return nil
@@ -49,8 +48,8 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	return nil
 }
 
-// positionsAfter returns the channels that follow c in its flow and exist on the backend. It stops at the first channel that is
-// in the given map.
+// positionsAfter looks on the backend for channels of later steps in c's flow that this process does not know of. It stops at the first
+// channel that is known or missing.
 func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, known map[string]*channel.Channel) (lost []*channel.Channel, _ error) {
 	for next := l.state.positionAfter(c); next != nil && known[next.LogName()] == nil; next = l.state.positionAfter(next) {
 		switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
@@ -64,8 +63,8 @@ func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, kno
 	return lost, nil
 }
 
-// drainAbandoned runs after "sidestep release" has given up on a newer version of the selected flows. It drains the channels that only
-// that version had. Otherwise no process would read their events, and joins would keep waiting for those events.
+// drainAbandoned drains the channels that exist only in a newer flow version, after "sidestep release" has given up on that version. No
+// other process will read their events, and joins may be waiting for them.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()
@@ -106,7 +105,8 @@ func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.
 	return err
 }
 
-// withFilterOf returns a Parallel's entry channel (the first argument), with a draining filter subscription added for the given branch.
+// withFilterOf restores the filter subscription of a Parallel's removed branch, so that the subscription can drain. It returns the
+// Parallel's first channel with the subscription added.
 func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Channel {
 	filter := *branch.Subscriptions[0]
 	filter.Name, filter.Part.Filter = fmt.Sprintf("%s-filter-%d", filter.Part.Flow, filter.Part.Number), true

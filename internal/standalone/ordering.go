@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// keepOrdering undoes a change of spec.ordering in the given table, restoring the ordering that the channel's log was created
-// with. It does so at startup, because refusing to start would stop all delivery. On later reloads it corrects only the channels
-// that it corrected at startup, and any new change of ordering is rejected.
+// keepOrdering lets the process start even if the files change a channel's spec.ordering, which is not allowed. Refusing to start would
+// stop all delivery, so it resets the ordering in want to that of the existing log. Later reloads reset the same channels again, but
+// reject any new change.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
 	if l.dispatcher.Epoch() > 0 {

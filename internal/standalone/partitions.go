@@ -51,10 +51,8 @@ func (s *state) partition(want *channel.Table, otherwise int) error {
 	return nil
 }
 
-// fillPartitions starts routing records to newly created partitions. The caller holds l.mu.
-//
-// It first waits briefly for older routing tables to go out of use. Under such a table, a delivery may start while its record is still
-// being written, and then assumes that the record goes to the first partition.
+// fillPartitions starts writing records to newly created partitions. It first waits briefly for deliveries that use older routing tables.
+// Those may start before their record is stored, and would assume that it went to the first partition. The caller holds l.mu.
 func (l *reconciler) fillPartitions(ctx context.Context, t *channel.Table, epoch uint64) {
 	for i := 0; i < observeTries && l.dispatcher.Observed() < epoch; i++ {
 		if !sleep.For(ctx, observePoll) {

@@ -42,8 +42,8 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadstores.ErrURL)
 }
 
-// notePayloadServer records in the state which server has the payloads, once a log moves off that server. Call it whenever a
-// log's placement changes, with the reconciler's lock held and before saving the state.
+// notePayloadServer saves in the state which server stores the payloads, because they stay behind when logs move to another server. Call
+// it whenever a log changes backends, with the reconciler's lock held and before saving the state.
 func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	switch id := b.pinned.Load(); {
 	case id == nil || from.Home != *id || from.Moving():
@@ -59,15 +59,15 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// payloadsOf returns the name for a tombstone (see sharedmove.go) that says that a payload store is on another backend. Other tombstones
-// are named after namespaces, and this name cannot clash with them.
+// payloadsOf names the tombstone (see sharedmove.go) that means "this payload store is on another backend". The name is not a valid
+// namespace, so it cannot clash with a namespace's tombstone.
 func payloadsOf(url string) string {
 	id, _ := payloadstores.ID(url) // NeedsNATS has parsed the URL
 	return "payloads of " + id
 }
 
-// markPayloadsElsewhere tells other processes which payload stores stay on the old server when logs move to the given backend. It creates
-// a tombstone for each on the new backend. The tombstone omits the old server's address, which may contain a password.
+// markPayloadsElsewhere tells other processes that payloads stay on the old server while logs move to the given backend. It leaves a
+// marker (tombstone) on the new backend for each payload store. The marker omits the old server's address, which may contain a password.
 func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores []string, t *tombstones) (err error) {
 	if id := b.pinned.Load(); id == nil || *id == to || !b.isShared(to) || !b.isShared(*id) {
 		return nil
@@ -80,8 +80,8 @@ func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores [
 	return err
 }
 
-// checkPayloadServer returns an error if the logs have moved to another NATS server but the payloads have not. A process with a new data
-// folder would otherwise create an empty bucket on the new server, while the other processes use the old bucket.
+// checkPayloadServer keeps a process with a new data folder from creating an empty payload bucket on the wrong NATS server. It returns an
+// error if the logs have moved to the configured server, but the payloads are still on the old one.
 func (b *brokers) checkPayloadServer(ctx context.Context, url string) error {
 	id := backends.SpecOf(b.active.Load(), manifest.BackendNATS).ID()
 	if !payloadstores.NeedsNATS(url) || len(b.state.ClaimStores) > 0 || b.swap.Member(id) == nil {

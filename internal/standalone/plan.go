@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// plan merges want, the table from the files, with the previous table. A removed channel or subscription stays in the result and
-// drains until its deadline. After that, its remaining events are kept undelivered. If only part of a flow was removed, that part
-// drains until it is empty. plan updates s.Deadlines, but modifies neither table.
+// plan returns the next table: want, which comes from the files, plus the removed channels and subscriptions. These drain until their
+// deadline, and then keep their remaining events undelivered. A removed part of a flow that still exists drains until it is empty. The
+// only thing that plan modifies is s.Deadlines.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {
 	if err := s.checkMoves(want); err != nil {
 		return nil, err
@@ -63,8 +63,8 @@ func (s *state) lacksAddresses(c *channel.Channel) bool {
 	})
 }
 
-// sharing returns a copy of the last table, with Channel.Shared set on each channel that gains a subscription in the next table. The flag
-// keeps deliveries from deleting payloads that the new subscription needs. sharing returns nil if there is no such channel.
+// sharing protects the payloads that a new subscription will need. It returns a copy of the last table, in which each channel that is
+// about to gain a subscription is marked Shared, so that deliveries stop deleting its payloads. It returns nil if no channel gains one.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false
@@ -103,7 +103,8 @@ func (s *state) checkMoves(want *channel.Table) error {
 	return nil
 }
 
-// joined returns a copy of c plus the subscriptions that exist only in old. Those subscriptions get a drain deadline.
+// joined returns a copy of c that still has the subscriptions removed since its old version, so that they can drain. It sets their drain
+// deadlines.
 func (s *state) joined(c, old *channel.Channel, now time.Time, drain time.Duration) *channel.Channel {
 	c = clone(c)
 	for _, sub := range c.Subscriptions {

@@ -20,12 +20,12 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// ensureLimit is the maximum number of concurrent calls that create logs and groups. It is high because such calls are cheap, and
-// a backend may batch them: JetStream spends most of its time on each change of a stream's subjects.
+// ensureLimit limits how many logs and groups are created at once. It is high so that the backend can batch the calls. On JetStream, the
+// slow part is changing a stream's subjects, and one change can serve many logs.
 const ensureLimit = 1 << 15
 
-// quietLimit is a smaller concurrency limit, for creating the logs that events normally bypass. Those logs gain nothing from
-// batching, because their creation does not wait for JetStream to change a stream's subjects.
+// quietLimit is the concurrency limit for creating logs that events normally bypass. It is lower than ensureLimit because batching would
+// not help: these logs skip the slow change of a JetStream stream's subjects.
 const quietLimit = 1 << 8
 
 // reconciler creates the logs and groups that a table needs before the table is applied, and removes obsolete logs and groups
@@ -36,8 +36,8 @@ type reconciler struct {
 	dispatcher *channel.Dispatcher
 	logger     *slog.Logger
 
-	// ensured counts the channels whose logs and groups were set up by the latest call of ensureAll. The callback "ensuring", if
-	// not nil, receives that count while a new table is applied.
+	// ensured is the progress of the latest ensureAll call: how many channels have their logs and groups. The optional callback below
+	// reports it while a table is applied.
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
@@ -53,8 +53,8 @@ type reconciler struct {
 	moves      map[string]chan bool // results of running calls of reconciler.move, keyed by subscription UID
 	running    sync.WaitGroup       // the goroutines that run reconciler.move
 
-	// sharesVersions is set once Dispatcher.ShareVersions has been called. That method must then be called for every table, even
-	// after a move to the embedded backend, because the dispatcher keeps tracking the order of flow versions.
+	// sharesVersions is set once we have called Dispatcher.ShareVersions. From then on the dispatcher tracks the order of flow versions,
+	// so it needs that call for every table, even after a move to the embedded backend.
 	sharesVersions bool
 	drainTime      time.Duration // dispatch.drainOnDelete, as last applied
 
@@ -98,8 +98,8 @@ func (l *reconciler) apply(
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
-		// Roll back in memory only. The state file may already have the new table. If so, a restart creates or drains that
-		// table's logs and groups.
+		// Roll back in memory only. It does no harm if the new table is already in the state file, because a restart creates or drains its
+		// logs and groups.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 		return err
 	}
@@ -135,9 +135,8 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 	return err
 }
 
-// ensure creates the missing logs and groups. Call it before serving a subscription, because a subscription receives only the
-// events published after its group exists. ensure skips removed objects that remain only to keep their events. progress may be
-// nil.
+// ensure creates the missing logs and consumer groups. Call it before starting a subscription, which misses any event published before its
+// group exists. Removed channels and subscriptions that no longer deliver are skipped. The progress callback may be nil.
 func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	if l.brokers == nil || l.state.shared == nil {
 		return l.ensureAll(ctx, channels, progress)
@@ -228,8 +227,8 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf is like oldest, for the given groups. Records get new timestamps when they are moved to another log. For each such log, the map
-// "since" therefore has the time when its oldest record was first stored.
+// oldestOf is like oldest, for the given groups. Records that were moved to another log look newer than they are, so since gives the
+// original time for each such log.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

@@ -59,10 +59,9 @@ func (l *reconciler) poll(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained.
-//
-// If processes share a signing key, a Parallel's removed branches stay until the Parallel itself is deleted. A process with older files
-// may still accept events for such a branch. We cannot stop it, because writes can be blocked only for a whole log.
+// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. With --key, a removed branch must
+// stay for as long as its Parallel exists, because a process with older files may still accept events for it. We can block writes to a
+// whole log, but not for one branch.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -82,8 +81,8 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	counting, endCount := l.counting.begin(ctx)
 	// Side logs are listed at most once per round.
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
-	// Check for senders that still use old tables before counting events. In the other order, such a sender could store an event
-	// and finish between the two checks.
+	// Look for senders that use old routing tables first, and count events second. In the reverse order we could miss an event: a sender
+	// could store it after the count, and finish before we look.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
 	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
@@ -113,7 +112,8 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	needed := flows.Needed(busy...)
-	// Also keep a channel whose events are still in a nested flow. This check reads records, so do it last.
+	// Keep a removed channel while it waits for events to return from a nested flow. This check comes last, because it has to read
+	// records.
 	for i, r := range removals {
 		log := r.channel.LogName()
 		if needed[log] || !r.callsFlows() || flows.Lives(log) || r.isDropped(facts[i]) {
@@ -162,7 +162,8 @@ func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *remover.Fa
 	return nil
 }
 
-// count sets f.Left if r still has events. It sets f.Growing if a Broker or a background move may still add events to r's log.
+// count finds out whether the removed channel or subscription r has drained. It sets f.Left if events remain, and f.Growing if more may
+// arrive from a Broker or a background move.
 func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *remover.Facts) (err error) {
 	held := r.state() == remover.Held
 	switch {
@@ -217,7 +218,7 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 
 // setDeadlines sets the drain deadline of the removals, applies the resulting table, and saves the state.
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
-	// Collect the channels that had stopped delivering. Their groups may have been lost meanwhile, so l.restore recreates them.
+	// A channel that had stopped delivering may have lost its consumer groups since then. Recreate them before it delivers again.
 	var revived []*channel.Channel
 	for _, r := range removals {
 		if l.state.Deadlines[r.key()] = until; r.state() == remover.Held {
@@ -248,9 +249,9 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the unacked records of r's consumer groups and of the given groups of other processes, including records in side logs. The
-// side logs come from list(), which may be out of date, so a count of zero is double-checked with channel.BacklogOf. Once r has stopped
-// delivering, its join journals keep obsolete records, so only the events that still wait in a join count.
+// left counts the events that the removed channel or subscription r has yet to deliver. The count includes side logs and the consumer
+// groups of other processes (foreign). The side logs from list() may be out of date, so a count of zero is double-checked. Once r has
+// stopped delivering, its join journals keep obsolete records, which are not counted.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -305,8 +306,8 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	if err != nil {
 		return len(removals), err
 	}
-	// Wait briefly for deliveries that still use an older table. The wait is only an optimization: an event that reaches a log
-	// while the log is being deleted is redelivered from where the event was last stored.
+	// Give deliveries that use an older routing table a moment to finish. Nothing is lost if they take longer: an event sent to a log that
+	// is being deleted is redelivered from the log that last stored it.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
 		return len(removals), err
@@ -362,14 +363,14 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	// Log the deletion, unless r is a subscription whose undelivered events were moved to a separate log and so still exist.
+	// Do not log "removed" for a Held subscription: its undelivered events still exist, in a separate log.
 	case r.sub == nil || r.state() != remover.Held:
 		l.logger.Info("removed", "what", r.String())
 	}
 }
 
-// awaitObserved waits briefly until no table older than the given epoch is in use. It returns the logs that can still be reached
-// through such a table.
+// awaitObserved waits briefly for deliveries that use a routing table older than the given version (epoch). It returns the removed logs
+// that such deliveries may still reach.
 func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
 	logs := logsOf(removals)
 	for try := 0; ; try++ {
@@ -384,8 +385,8 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// delete deletes r from the backend. If r is a channel that has received events in the meantime, it keeps r and returns gone ==
-// false. The result foreign lists the consumer groups in r's log that are known only to other processes.
+// delete deletes the removed channel or subscription r from the backend. A channel that has received new events is kept (gone is false),
+// unless drop is set. The result foreign lists other processes' consumer groups in r's log.
 func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
 	if r.sub != nil {
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)

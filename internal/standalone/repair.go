@@ -13,7 +13,7 @@ import (
 // Processes that share a backend may have different versions of the YAML files. So another process may delete a log or group that
 // this process still uses. It may also block writes to a log and then crash. This file recreates such logs and groups.
 
-// refusals collects the missing or sealed logs that have rejected a record since the last repair.
+// refusals collects the logs that need repair: a write failed because the log was missing or closed to writes.
 type refusals struct {
 	mu   sync.Mutex
 	logs map[string]bool

@@ -28,8 +28,8 @@ func (s *state) saveCopy(content []byte) error {
 	return replaceFile(path, content)
 }
 
-// begin creates the missing state file. It restores the backup copy if there is one. Otherwise it starts with a new key, but only
-// if no logs are stored yet.
+// begin creates the missing state file, from its backup if there is one. With no backup and no stored logs, it starts afresh with a new
+// key. Stored logs without a backup are an error.
 func (s *state) begin() error {
 	b, err := os.ReadFile(s.copyPath())
 	switch {

@@ -105,8 +105,8 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 	return nil, nil // A nil channel tells the caller that this subscription is unknown.
 }
 
-// plainLog returns a draining channel for the waiting events of sub. The channel's subscription gets a new UID. If it reused
-// sub's UID, deleting the drained channel would erase that UID from the state.
+// plainLog returns a temporary channel that delivers sub's waiting events through a copy of sub. The copy needs its own UID, because that
+// UID is erased from the state when the drained channel is deleted.
 func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *channel.Channel {
 	to := *sub
 	to.UID, to.Shadow = uuid.NewString(), nil

@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Processes that share a key all move the same logs, and cannot query each other's progress. So before a process seals the first
-// log of a namespace on a backend, it leaves a tombstone there. While the tombstone exists, no process creates a log of that
-// namespace on that backend. A process whose files still name the backend is "behind": it neither accepts nor delivers the
-// namespace's events. Only a move back deletes the tombstone.
+// Processes that share a key all move the same logs to a new backend, but cannot talk to each other. They coordinate through markers,
+// called tombstones. Before closing a namespace's first log to writes, a process leaves a tombstone on the old backend. From then on, no
+// process creates that namespace's logs there. A process that is still configured for the old backend is "behind": it neither accepts nor
+// delivers the namespace's events. Only a move back deletes the tombstone.
 
 // tombstoneLog is the parent of all tombstones. A tombstone is an empty side log that says that a namespace has moved off this
 // backend. Side logs are used because one request lists them all.
@@ -71,7 +71,8 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 
 // hasLeft reports whether the log's namespace has been moved off the given backend. It implements swapbackend.Config.Left.
 func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
-	// Fast path: if tombstoneLog does not exist, nothing has moved. IsOrdered serves only as a cheap check for existence.
+	// Fast path: tombstoneLog exists only if some namespace has left this backend. We call IsOrdered just because it is a cheap way to
+	// learn whether a log exists.
 	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
 		if _, err := m.IsOrdered(ctx, tombstoneLog); err != nil {
 			return false, backend.IgnoreNotFound(err)
@@ -82,7 +83,8 @@ func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
 	return t.has(id, namespace), t.err(id)
 }
 
-// step advances a move like swapbackend.Backend.Step, but allows for other processes having moved the log already.
+// step does the next stage of moving a log to another backend. Unlike swapbackend.Backend.Step, it copes with a log that other processes
+// have already moved.
 func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend.Place, error) {
 	p := b.swap.Place(m.log.Name)
 	if err := t.err(p.All()...); err != nil {
@@ -137,7 +139,8 @@ func (b *brokers) leaveTombstone(ctx context.Context, id, namespace string) erro
 	return err
 }
 
-// heedTombstones marks the namespaces that other processes have moved off the configured backend, and filters out their moves.
+// heedTombstones keeps this process from undoing another process's move to a new backend. It marks the namespaces that have left the
+// backend in our files, and returns the moves of all other namespaces.
 func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *tombstones) {
 	if b.state.shared == nil {
 		return moves, new(tombstones)
@@ -173,7 +176,8 @@ func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *
 	return slices.DeleteFunc(moves, func(m *move) bool { return behind[m.namespace] }), t
 }
 
-// setBehind sets state.behind and applies the resulting table. The caller holds the reconciler's lock.
+// setBehind records which namespaces other processes have moved to another backend, and stops serving them here. The caller holds the
+// reconciler's lock.
 func (b *brokers) setBehind(behind map[string]bool) error {
 	before := b.state.behind
 	if maps.Equal(before, behind) {
@@ -204,15 +208,15 @@ func (s *state) markBehind(t *channel.Table) {
 			paused := *sub
 			paused.Paused, c.Subscriptions[k] = true, &paused
 		}
-		// Set Refuses only on a flow's entry channel. On a later channel it would make the flow look partly updated.
+		// Reject events only at the flow's first channel. Setting Refuses on a later channel would make the flow look partly updated.
 		if t.Channels[i] = c; !sequence.IsInner(c.Name) {
 			c.Refuses = flows.ErrLogMoved.Error()
 		}
 	}
 }
 
-// ensureUnmoved calls ensure() with the channels whose namespace has not been moved off their backend. The logs of moved channels must not
-// be recreated, so it only adds groups to those that still exist. The caller holds the reconciler's lock.
+// ensureUnmoved creates logs and groups by calling ensure, but avoids recreating a log that has moved to another backend. For a moved
+// channel it only adds groups, where the log still exists. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
 	var ids []string

@@ -268,8 +268,8 @@ func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claim
 	return claims, err
 }
 
-// takeOver adopts the state that an earlier process has left on an external broker, if the data folder has no state. Processes
-// that share a key skip this, because they derive the same UIDs anyway.
+// takeOver restores an empty data folder's state from the copy that an earlier process left on an external broker. With --key this is not
+// needed, because all processes derive the same UIDs from the key.
 func (p *process) takeOver(ctx context.Context) error {
 	if p.Flow != nil || p.Key != "" {
 		return nil

@@ -29,8 +29,8 @@ type state struct {
 	Version int `json:"version"`
 	// Key signs internal headers on the log.
 	Key []byte `json:"key"`
-	// Keys lists all accepted keys in the format of package signing, and FirstKey is the original Key. Both are empty until Key
-	// is first replaced. Older releases ignore them and accept only Key.
+	// Keys and FirstKey are set once Key has been rotated. Keys lists all accepted keys, in the format of package signing. FirstKey is the
+	// original Key. Older releases ignore both, and accept only Key.
 	Keys     string `json:"keys,omitempty"`
 	FirstKey []byte `json:"firstKey,omitempty"`
 	// UIDs maps "kind/namespace/name" to an object's UID. Consumer groups are named by UID, so an object that keeps its name
@@ -41,7 +41,8 @@ type state struct {
 	// Deadlines has the drain deadlines of removed channels (keyed by "namespace/name") and subscriptions (keyed by UID). The
 	// special value forever means that delivery has stopped and the remaining events are kept.
 	Deadlines map[string]time.Time `json:"deadlines"`
-	// Since has an entry for each log that took over a removed subscription's events: the time when the oldest event was first stored.
+	// Since remembers the true age of a removed subscription's events, which get new timestamps when they move to their own log. It maps
+	// that log to the time when its oldest event was first stored.
 	Since map[string]time.Time `json:"since,omitempty"`
 	// Paused maps the "namespace/name" of each paused subscription to the time when it was paused. Older releases ignore this
 	// field and deliver the events.
@@ -51,8 +52,8 @@ type state struct {
 	// OwnClaims is the original URL of the payload folder under --data. Stored events refer to the store by this URL, even after
 	// the folder has moved.
 	OwnClaims string `json:"ownClaims,omitempty"`
-	// PayloadServer is the backend that has the payloads of nats:// stores without a url parameter. The field is nil until logs
-	// start to move to another backend.
+	// PayloadServer remembers which server has the payloads, once logs start moving to another backend. Until then it is nil. It applies
+	// to nats:// stores that name no server of their own.
 	PayloadServer *backends.Spec `json:"payloadServer,omitempty"`
 	// Places maps each channel's "namespace/name" to the backends that store its log. Brokers has the connection settings of
 	// those backends.

@@ -52,7 +52,7 @@ func (s *state) takeOver(c *stateCopy, from *stateLogRef) error {
 	return s.save()
 }
 
-// adopt replaces the state with the copy c. Each of its channels is held (not delivered) until the files declare it.
+// adopt replaces the state with the copy c. The restored channels keep their events, but deliver nothing until the files declare them.
 func (s *state) adopt(c *stateCopy) {
 	s.UIDs, s.Table, s.Since, s.Paused = c.UIDs, c.Table, c.Since, c.Paused
 	if s.UIDs == nil {
@@ -68,7 +68,8 @@ func (s *state) adopt(c *stateCopy) {
 	}
 }
 
-// isAdopted reports whether sub is known only from a state copy, and therefore has no destination.
+// isAdopted reports whether sub was restored from the broker's copy of the state, and is not declared in the files. The copy has no
+// destinations, so sub cannot deliver.
 func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
 	if c.Broker { // A Broker's subscription never has an address, so check for the deadline that adopt sets instead.
 		return s.isHeld(sub.UID)
@@ -86,8 +87,8 @@ func (l *reconciler) stateLog(home string) string {
 	return ""
 }
 
-// copyState returns a copy of the state to publish in the given log, and the number of times that the state has been saved. Pass
-// that number to the next call as "last": if nothing was saved in between, the copy is nil.
+// copyState returns a snapshot of the state for publishing to the given log, and the state's revision number. Pass that number as last
+// next time: the snapshot is nil if the state has not been saved since.
 func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *stateCopy, saved int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,8 +104,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename replaces the UIDs of all subscriptions with the UIDs in the state copy c, which was read from the given state log. If another
-// process has taken over our consumer groups, pass an empty copy and a nil log: the subscriptions then get new UIDs.
+// rename switches all subscriptions to other consumer groups, by changing their UIDs. The new UIDs come from c, a copy of the state that
+// was read from the given log. To get fresh UIDs, as when another process has taken over our groups, pass an empty copy and a nil log.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state
@@ -144,7 +145,8 @@ func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) 
 	return err
 }
 
-// complete adds the entries of uids that c lacks. Without this, a damaged copy would orphan consumer groups that still have events.
+// complete repairs a damaged copy of the state by filling in missing UIDs from uids. A UID names a consumer group, so losing it would
+// strand the group's events.
 func (c *stateCopy) complete(uids map[string]string) {
 	all := maps.Clone(uids)
 	maps.Copy(all, c.UIDs)

@@ -73,8 +73,8 @@ func (l *stateLog) term() uint64 {
 // read returns the newest state copy, or nil if there is none. Only the log's leader may call it. Records that are not state
 // copies are acked and skipped.
 func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, error) {
-	// Add deadReaderTimeout, because the broker must notice that a reader has died before it redelivers that reader's unacked
-	// state copy.
+	// Allow extra time in case the previous reader has died. The broker redelivers the unacked copy of the state only after it notices the
+	// death.
 	ctx, cancel := context.WithTimeout(ctx, deadReaderTimeout+stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)

@@ -44,8 +44,9 @@ type stateLogRef struct {
 const (
 	// deadReaderTimeout is longer than a broker takes to detect that the reader of an ordered log is dead.
 	deadReaderTimeout = 15 * time.Second
-	// twinWait is how long a process waits to lead its state log before it assumes that another process is the leader. Normally the name
-	// in the newest state copy reveals such a leader, but a process that runs on a clone of our data folder has our name.
+	// twinWait is how long we try to become the leader of our state log before assuming that another process is. Usually we find out
+	// sooner, because the newest record names its writer. That fails if the other process runs on a clone of our data folder, and so has
+	// our name.
 	twinWait = 5 * time.Minute
 	// leaderPoll is how often a process checks whether it leads the state log.
 	leaderPoll = 250 * time.Millisecond
@@ -68,10 +69,11 @@ func (s *successor) place() (home string, b backend.Backend) {
 	return home, s.brokers.swap.Member(home)
 }
 
-// process returns the name that identifies this process in the state copies that it writes.
+// process returns this process's name. Each copy of the state on the broker records the name of its writer.
 func (s *successor) process() string { return s.brokers.instance("state") }
 
-// find adopts the state that an exited process left on the broker. It picks the first copy that shares a channel with the given table.
+// find takes over the state that an exited process left on the broker. If there are several, it picks the first that has one of the wanted
+// channels.
 func (s *successor) find(ctx context.Context, wanted *channel.Table, report func(format string, v ...any)) error {
 	home, b := s.place()
 	if b == nil {
@@ -221,9 +223,9 @@ func (s *successor) leave() {
 	s.log, s.term = nil, 0
 }
 
-// isTaken reports whether another process leads the state log. A wrong "yes" would orphan this process's events, and after a
-// broker restart the log may just have no leader yet. So isTaken returns true only if another process wrote the newest copy of
-// the state, or if this process has waited for twinWait. A broker outage restarts the wait.
+// isTaken reports whether another process is the leader of our state log. A wrong "yes" would orphan our events, and after a broker
+// restart the log may just have no leader yet. So isTaken wants evidence: another process wrote the newest record, or twinWait has passed
+// without a broker outage.
 func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	if err := s.log.probe(ctx); err != nil {
 		s.since = time.Now()
@@ -240,8 +242,8 @@ func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	return writer != "" && writer != s.process(), err
 }
 
-// yield leaves the state log, and the consumer groups listed in it, to the process that now leads that log. This process continues with
-// new subscription UIDs.
+// yield gives up our state log and consumer groups, because another process has taken them over. This process continues with new
+// subscription UIDs, and therefore new groups.
 func (s *successor) yield(ctx context.Context) error {
 	defer s.leave()
 	if s.reconciler.stateLog(s.home) == "" {
@@ -254,8 +256,8 @@ func (s *successor) yield(ctx context.Context) error {
 	return nil
 }
 
-// resume reads the state copy after this process has become the leader. If another process took over in the meantime and has
-// since exited, this process adopts that process's state.
+// resume runs when this process becomes the leader of its state log. Another process may have taken over while we were away, and exited
+// since. If so, we continue from the state that it left.
 func (s *successor) resume(ctx context.Context) error {
 	c, err := s.log.read(ctx, s.logger)
 	if err != nil || c == nil || c.Process == s.process() || s.reconciler.stateLog(s.home) == "" {

@@ -14,8 +14,8 @@ import (
 // make several successive changes to a flow look like a single one.
 const unappliedFile = "unapplied.json"
 
-// unapplied holds the flow versions that were read from the files but are not in the state yet. It has its own lock and file,
-// because the state's lock may be held for seconds. The zero value is empty.
+// unapplied remembers flow versions that were read from the manifest files but not applied yet. It is locked and saved separately from the
+// state, whose lock may be held for seconds. The zero value is empty.
 type unapplied struct {
 	mu       sync.Mutex
 	path     string

@@ -34,7 +34,7 @@ const (
 // choiceAttribute must equal channel.ChoiceAttribute.
 const choiceAttribute = "answer"
 
-// InTable returns the kinds of trap that the configuration alone reveals. Has detects these kinds.
+// InTable returns the kinds of likely mistake that Has can detect from the configuration, without running a flow.
 func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost, PerPodIgnored} }
 
 // Has reports whether the configuration of s has a trap of kind k.
@@ -48,8 +48,8 @@ func Has(s *flow.Step, k Kind) bool {
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
 	case ChoiceLost:
-		// Only a step that answers through a callback URL can make a choice, such as an approval. A JobSink, recognized by IDPerLink, uses
-		// a callback URL too, but never makes a choice.
+		// A choice, such as an approval, arrives through a callback URL, so skip steps that have none. Also skip JobSinks (IDPerLink),
+		// which have a callback URL but never make a choice.
 		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink {
 			return false
 		}
@@ -87,7 +87,8 @@ func NoRetriesText(step string) string {
 		"add retry: 20, or retry: 0 if that is meant", step)
 }
 
-// StepsNeverRunText returns the message for StepsNeverRun. The flag says whether the nested flow can return a result to its caller.
+// StepsNeverRunText returns the warning that the step next is never reached, because it follows a nested flow. The argument answers says
+// whether that flow could return a result.
 func StepsNeverRunText(next string, answers bool) string {
 	remedy := "add awaitFlows: true to the spec of the channelTemplate"
 	if !answers {

@@ -15,7 +15,7 @@ type Delivery struct {
 	ID string
 	// Data is the body, or for a form its fields as a JSON object.
 	Data []byte
-	// Probe means that the provider only tests the address. It gets 200, with Challenge as the body.
+	// Probe is true if the provider is only testing the webhook URL. Respond with 200, and Challenge as the body.
 	Probe     bool
 	Challenge string
 }

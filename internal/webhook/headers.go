@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// A run sees only headers that are known to describe a delivery, because a gateway may add credentials under any name.
+// Webhook headers reach a run through an allowlist. A blocklist alone is not enough, because a gateway may add credentials under any name.
 var (
 	describing = regexp.MustCompile(`^(x-github-.*|x-slack-.*|stripe-.*|webhook-.*|svix-.*|.*-(event|event-type|topic)|content-type|user-agent|x-request-id)$`)
 	credential = regexp.MustCompile(`signature|secret|token|auth|key|password`)

@@ -31,15 +31,16 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// tapedAttempts is how a call's retry state is recorded for replay, after the opcode opAttempts. Run.Refresh is recorded as a flag here,
-// because older releases could not replay a new opcode.
+// tapedAttempts records a call's retry state, for replaying the run. It follows the opcode opAttempts. Run.Refresh shares that opcode and
+// sets a flag, because older releases cannot replay an unknown opcode.
 type tapedAttempts struct {
 	Attempts
 	Refresh bool `json:"refresh,omitempty"`
 }
 
-// Refresh reports whether the next Advance will rebuild the call e, because e contains a timestamp that is over a second old. A call that
-// a server may have seen is never rebuilt, since it would reuse its idempotency key. e must not be in flight.
+// Refresh keeps a delayed call from being sent with an outdated timestamp. If e contains a time that is over a second old, Refresh makes
+// the next Advance rebuild e, and returns true. A call that a server may have seen is never rebuilt, because its idempotency key would be
+// reused. The call must not be in flight.
 func (r *Run) Refresh(e *Effect) bool {
 	f := e.frame
 	f.stale = f.Dated != 0 && r.now.Sub(f.Dated.time()) > time.Second && f.Attempts == nil && !f.Unsure
@@ -49,8 +50,8 @@ func (r *Run) Refresh(e *Effect) bool {
 	return f.stale
 }
 
-// AdoptAttempts migrates a run from stored format 4, which kept one retry count for the whole run. It copies the given count to
-// every pending effect. It does nothing if some effect already has its own retry state.
+// AdoptAttempts upgrades a run saved in format 4, which had one retry count for the whole run. Every pending call gets a copy of that
+// count. A run that already has per-call counts is left alone.
 func (r *Run) AdoptAttempts(a Attempts) {
 	has := false
 	r.state.Root.walk(func(f *frame) { has = has || f.Attempts != nil })

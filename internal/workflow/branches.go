@@ -29,9 +29,9 @@ func (c *compiler) forTask(n node) (t forTask) {
 	return t
 }
 
-// branchesOf checks tasks that run concurrently. Call it before compiling them, and call the returned function afterwards. With
-// "durability: start", that function rejects any unrepeatable task among them. The run must be saved before and after such a task, which
-// is impossible while other calls are in flight.
+// branchesOf rejects unrepeatable tasks in concurrent branches, if the workflow has "durability: start". The run must be saved before and
+// after such a task, which is impossible while other calls are in flight. Call branchesOf before compiling the branches, and end
+// afterwards.
 func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {
@@ -45,8 +45,8 @@ func (c *compiler) branchesOf(n node) (end func()) {
 	}
 }
 
-// HasUnrepeatableBranch reports whether a Program.Text has an unrepeatable task inside a fork or a parallel loop. The release
-// with stored format 4 cannot compile such a definition.
+// HasUnrepeatableBranch reports whether a workflow definition (Program.Text) has an unrepeatable task in a fork or parallel loop. The
+// older release that uses storage format 4 cannot compile that.
 func HasUnrepeatableBranch(text string) bool {
 	if !strings.Contains(text, repeatableKey) {
 		return false

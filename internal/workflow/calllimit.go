@@ -64,7 +64,7 @@ func LimitsIn(text string) (all []Limit) {
 	return all
 }
 
-// limitKey evaluates the key under which a call is limited. All calls whose key is null share the empty key.
+// limitKey evaluates the call's key for a per-key limit. A null key becomes "", so all such calls share one limit.
 func (at *activation) limitKey() (string, error) {
 	l := at.task.limit
 	if l == nil || l.by == nil {

@@ -21,9 +21,8 @@ func (r *Run) StopClock(e *Effect) {
 // IsStopped reports whether e's timeout is paused, in which case the next attempt must call StartClock.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 
-// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. The callback
-// reports the time spent waiting for a concurrency slot, which extends the deadline. It must report only time that it has not
-// reported before.
+// StartClock resumes the call's timeout when an attempt begins. It returns the new deadline, at which Advance must be called. Waiting for
+// a concurrency slot extends the deadline: queued() must return the time waited since its last call.
 func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) time.Time {
 	f := e.frame
 	f.clock = &callTime{f.Left, queued}

@@ -66,8 +66,8 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
-// exposedCall returns a call inside t whose first 503 response would make t fail, or nil if there is none. While searching, it
-// warns about each catch that would handle such a 503 without retrying first.
+// exposedCall finds a call inside t that is not protected against a brief outage: a single 503 would fail t. It returns nil if there is
+// none. It also warns about each catch that handles a 503 without retrying first.
 func (c *catchTraps) exposedCall(t *task) *task {
 	exposed, known := c.exposed[t]                   // cached, because a function may be called from many places
 	if known || t.retries != nil || t.unrepeatable { // skip tasks that already retry, or must never be retried
@@ -102,7 +102,8 @@ func (c *catchTraps) exposedCall(t *task) *task {
 	return exposed
 }
 
-// checkRepeats warns about a catch that retries an unrepeatable call after a failure in which the server may have acted.
+// checkRepeats warns if a catch would retry a call that must not be sent twice. It considers 5xx responses and timeouts, after which the
+// first call may have taken effect.
 func (c *catchTraps) checkRepeats(t *task, try tryTask) {
 	retries := func(fault *Error) bool { return c.takes(t, try, fault) && c.meets(t, try, try.retry.condition, fault) }
 	unclear := []*Error{(&Outcome{Status: 500}).fault(), (&Outcome{Status: 503}).fault(), timeoutError("no answer")}
@@ -136,7 +137,8 @@ func (c *catchTraps) checkRepeats(t *task, try tryTask) {
 	find(try.tasks, slices.ContainsFunc(c.program.tasks, func(outer *task) bool { return outer.unrepeatable && (outer == t || t.isWithin(outer.pointer)) }))
 }
 
-// checkMistakes warns about a catch that treats a jq error like a server's 400 response.
+// checkMistakes warns about a catch that would hide bugs in jq expressions, because it cannot tell a jq error from a server's 400
+// response.
 func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	if !try.computes || !c.takes(t, try, expressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
 		return

@@ -117,11 +117,9 @@ func (m *Message) Text() (_ []byte, readable bool) {
 	return m.Data, isPlain(m.Data)
 }
 
-// content returns the data as expressions see it: JSON is decoded, text becomes a string, and anything else becomes base64. The
-// choice depends on the content type, so that a server's responses always have the same form.
-//
-// For JSON with undecodable characters it returns both the data and an error. The data lets an event be routed to its run, which
-// then fails with the error.
+// content converts the data for use in expressions: JSON is decoded, text becomes a string, and anything else becomes base64. The content
+// type decides, so that a server's responses always have the same form. JSON with undecodable characters yields both data and an error, so
+// that the event can still be routed to its run and fail that run.
 func (m *Message) content(what string) (any, error) {
 	isJSON := IsJSON(m.ContentType)
 	switch {

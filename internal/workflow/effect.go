@@ -15,12 +15,13 @@ type Effect struct {
 	Key string
 	// Task is the path of the task.
 	Task string
-	// Guarded is set if the workflow may handle a failure itself, with a try or a competing fork branch. See Run.DealsWith.
+	// Guarded is set if the workflow may survive a failure of this effect, because the task is inside a try or in a fork whose branches
+	// race. See Run.DealsWith.
 	Guarded bool
 	// Once is set if the effect must not be repeated.
 	Once bool
-	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. If the call is also marked as
-	// unrepeatable (Once), the innermost of the two settings applies. OnceWins is set if that setting is Once.
+	// Retries, if not nil, says how to retry the call before the workflow sees a failure. Nested tasks may set both Retries and Once, and
+	// then the innermost setting wins. OnceWins is true if Once is the innermost.
 	Retries  *Retries
 	OnceWins bool
 	// AnswersWithin is how long the server has to answer through a callback URL (see Run.Promise). If 0, it gets no such URL.
@@ -120,8 +121,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
-		// In a competing fork, a branch whose call fails drops out, and the other branches race on. Calls that are answered by callback
-		// are exempt: they may take days anyway, so a brief outage should not decide the race.
+		// When a fork's branches race, a failed call normally makes its branch lose. That is not so for a call that is answered by
+		// callback. It may take days anyway, so a brief outage should not decide the race.
 		e.hasRival = at.scope.competes && at.task.answersWithin == 0
 		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {

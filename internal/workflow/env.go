@@ -112,7 +112,8 @@ func (c *compiler) checkEnvAsURL(n node) {
 	}
 }
 
-// envTrap warns that a $env value would make a task fail. This is not an error, because the task may be skipped for that value.
+// envTrap warns that a $env value would make a task fail. It is only a warning, because the workflow may skip the task when $env has that
+// value.
 func (c *compiler) envTrap(n node, name, why string) {
 	if trap := n.place(shorten("will fail with this value of $env." + name + ": " + why)); !slices.Contains(c.program.EnvTraps, trap) {
 		c.program.EnvTraps = append(c.program.EnvTraps, trap)

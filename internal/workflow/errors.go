@@ -100,8 +100,8 @@ func SecretError(format string, args ...any) *Error {
 	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
 }
 
-// These are the titles of errors that had another type in earlier releases. Error.formerly recognizes these errors by title, because a
-// title survives being stored or passed between workflows.
+// Errors with these titles had a different type in earlier releases; see Error.formerly. They are recognized by title, which is preserved
+// when an error is stored or passed to another workflow.
 const (
 	notConfigured = "Not configured"
 	noToken       = "No token"
@@ -142,7 +142,8 @@ var (
 const OtherErrorDomain = "compares a type with one under serverlessworkflow.io, but the errors that Sidestep raises are under " + standardTypes +
 	`: use errors.with.type, which takes both, or a test such as endswith("/timeout")`
 
-// checkErrorDomain records a warning if an expression compares an error's type only with serverlessworkflow.io URIs.
+// checkErrorDomain warns about an expression that expects error types under serverlessworkflow.io only. Sidestep's standard error types
+// use another domain (see standardTypes).
 func (c *compiler) checkErrorDomain(n node, text string) {
 	if otherDomain.MatchString(text) && readsType.MatchString(text) && !strings.Contains(text, "open-workflow-specification") &&
 		!slices.Contains(c.program.ErrorComparisons, n.place("")) { // warn only once, even if the expression is reused

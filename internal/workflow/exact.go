@@ -140,8 +140,8 @@ func kindLetter(scalar any) byte {
 
 func sameKey(key string) string { return key }
 
-// kindsOf returns one letter per scalar in data, omitting any trailing asWritten letters. withKinds uses the result to restore
-// the Go types of numbers.
+// kindsOf records the Go types of the numbers in data, which JSON would lose, so that withKinds can restore them. The result has one
+// letter per scalar. Trailing default letters (asWritten) are left out.
 func kindsOf(data any) string {
 	var kinds []byte
 	rebuild(data, sameKey, func(scalar any) any {

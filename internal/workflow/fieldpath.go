@@ -11,7 +11,7 @@ type fieldPath string
 
 var plainFields = regexp.MustCompile(`^(\.[a-zA-Z_]\w{0,63}){1,8}$`)
 
-// stepsOfAPath is what evaluating a fieldPath counts against a run's CPU limit: about as many instructions as jq would need.
+// stepsOfAPath is the CPU cost that is counted for one fieldPath lookup. It is about the number of instructions that jq would need.
 const stepsOfAPath = 8
 
 // fieldPathOf returns the expression as a fieldPath, or "" if it is not a plain chain of fields.

@@ -63,7 +63,8 @@ func fieldsSetBy(q *gojq.Query, names []string) []string {
 	return names
 }
 
-// addReads adds the fields that the query reads. It also removes from the query the parts in which "." is not the task's input.
+// addReads records which fields of the task's input the query reads. It modifies the query, cutting out the parts in which "." means
+// something other than that input.
 func (use *fieldUse) addReads(query *gojq.Query) {
 	eachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {
@@ -110,7 +111,8 @@ func (t *task) fields() (reads, sets []string) {
 	return reads, append(set.sets, output.sets...)
 }
 
-// inputFields returns the fields that tasks read from the list's input. It stops after the first task that replaces that input.
+// inputFields returns the fields of a task list's input that the tasks read. Once a task has replaced that input with its own output,
+// later tasks are ignored.
 func inputFields(tasks list) (names []string) {
 	for _, t := range tasks {
 		reads, _ := t.fields()

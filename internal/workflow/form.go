@@ -19,8 +19,8 @@ type form struct {
 
 type formField struct{ name, text string }
 
-// newForm returns an empty form whose size limit is proportional to data. A name is repeated for each value nested under it, so
-// without a limit a short input could expand to megabytes in each branch of a run.
+// newForm returns an empty form with a size limit proportional to data. Forms repeat a parent's name for each nested value (a[x], a[y]),
+// so a short input could expand to megabytes in each branch of a run.
 func newForm(data any, what string) *form {
 	e := measure(data, MaxData)
 	return &form{what: what, remaining: min(16<<10+8*e.size(), MaxData)}

@@ -50,9 +50,9 @@ func isName(host string) bool {
 	})
 }
 
-// CheckServer checks whether r may be sent to the server that its OpenAPI document names. A server that is not in the allowed
-// list is still accepted if the document's URL is fixed in the workflow and r carries no secret. The document's own host is
-// always allowed, since the document was fetched from it. The error is an *Error.
+// CheckServer keeps an OpenAPI document from steering the request r to an untrusted server. The allowed hosts, which include the
+// document's own, are trusted. Any other server gets no secrets, and may be named only by a document whose URL is fixed in the workflow.
+// The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {

@@ -149,7 +149,8 @@ func (c *compiler) checkURI(uri node) {
 	}
 }
 
-// evaluate adds "uri" to a call's arguments, along with the variables that the credentials read.
+// evaluate computes the endpoint's URL and stores it in arguments["uri"]. It also stores the variables needed to compute the credentials
+// later.
 func (e endpoint) evaluate(at *activation, arguments map[string]any) error {
 	uri, err := at.fill(e.uri, at.frame.Input)
 	if err != nil {
@@ -366,7 +367,7 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}
 	switch coding := o.Header["content-encoding"]; {
 	case !IsOtherCompression(coding):
-	// Reject a compressed response that is stored as a file. This case is reached only in workflow tests.
+	// The response is stored as a file, in a compression that we cannot decode. Only workflow tests get here.
 	case o.File != nil && o.File.Size > 0:
 		return nil, EncodingError(coding)
 	case len(o.Data) > 0:

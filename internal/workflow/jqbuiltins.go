@@ -13,7 +13,7 @@ import (
 
 // builtin describes how a jq function's work is counted against the limits. The zero value counts only its jq instructions.
 type builtin struct {
-	// cost names the case in costOf that estimates the function's cost from its input and its first argument.
+	// cost selects the formula in costOf that estimates the cost of a call.
 	cost string
 	// body is jq code that replaces the default wrapper. Its parameters are p0, p1, ..., and CALL stands for the original function.
 	body string

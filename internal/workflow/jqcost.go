@@ -88,7 +88,8 @@ func iterating(data any) cost {
 	return copying(collectedBytes * (len(items(data)) + members)).plus(cost{steps: members * bits.Len(uint(members)) / 4})
 }
 
-// looseBytes returns the memory used by a number or short string. That memory counts only when the value enters a list or object.
+// looseBytes returns the memory of a number or short string. Such small values count against the memory limit only once they are put in a
+// list or object.
 func looseBytes(data any) int {
 	switch v := data.(type) {
 	case string:
@@ -325,8 +326,8 @@ func assigning(data, paths any) (c cost, err error) {
 		}
 		last = path
 	}
-	// Cap the estimate at one copy of all the data. The loop above overestimates if the paths alternate between lists or objects, because
-	// it counts another copy at each switch.
+	// The loop above overestimates if the paths jump back and forth between containers, because it counts a copy for each jump. So cap the
+	// estimate at one copy of all the data.
 	if len(all) > 1 && copies.bytes > MaxData {
 		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
 			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}
@@ -335,8 +336,8 @@ func assigning(data, paths any) (c cost, err error) {
 	return c.plus(copies), nil
 }
 
-// copiesAssigned reports whether assigning to paths may copy a value that was just assigned. That happens if a path contains a
-// slice, or leads into the value set by an earlier path.
+// copiesAssigned reports whether a jq assignment to these paths may have to copy the assigned value too. That happens with a slice, or
+// when a path extends an earlier path, as in (.a, .a.b) = x.
 func copiesAssigned(paths []any) bool {
 	for i, path := range paths {
 		if slices.ContainsFunc(items(path), isContainer) || i > 0 && len(items(path)) > len(items(paths[i-1])) {

@@ -66,8 +66,8 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	// Compile a second, optimized variant if there is anything to optimize. Skip this if the rewritten expression never calls the meter,
-	// because it then has no expensive operation.
+	// Also compile an optimized variant, if there is anything to optimize. Every expensive operation uses the meter, so an expression that
+	// never does is cheap already.
 	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
@@ -108,7 +108,8 @@ func (g *guard) rewriteAll(query *gojq.Query) error {
 		if !g.defined[function] {
 			return fmt.Errorf("jq has no function %s here%s", function, nearestBuiltin(function))
 		}
-		// Shadow the name, so that a call outside the scope of the user's definition cannot reach an unmetered builtin.
+		// The user defined this function, but may also call it where that definition is out of scope. Make such a call fail, because it
+		// could reach a builtin of the same name whose cost we do not count.
 		n, _ := strconv.Atoi(arity)
 		g.hiding[function] = "def " + name + parameters("p", n) + `: error("` + function + ` is not defined here");`
 	}
@@ -228,7 +229,7 @@ func (g *guard) use(name string, arity int) {
 	}
 }
 
-// interpolation meters a string that contains \( ). It wraps the string in an outer interpolation that charges for each result.
+// interpolation rewrites a jq string such as "a\(.b)", so that each string it produces counts against the limits.
 func (g *guard) interpolation(s *gojq.String) {
 	g.format(s.Format)
 	inner := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeString, Str: new(*s)}}
@@ -237,7 +238,8 @@ func (g *guard) interpolation(s *gojq.String) {
 	*s = gojq.String{Queries: []*gojq.Query{charged}}
 }
 
-// format records a use of the function that gojq calls for @name, or for \( ) without a format.
+// format makes a jq format such as @json count against the limits, by registering the function that gojq calls for it. An empty name means
+// plain string interpolation.
 func (g *guard) format(name string) {
 	switch name {
 	case "", "@text":
@@ -294,7 +296,8 @@ func isScalar(q *gojq.Query) bool {
 	return t.Type == gojq.TermTypeString && t.Str.Queries == nil
 }
 
-// isConstant reports whether gojq evaluates the rewritten query q at compile time. If inList is set, q may yield several values.
+// isConstant reports whether gojq evaluates q at compile time. The guard must have rewritten q already. Set inList if q is the inside of
+// [...], where "1, 2" is constant too.
 func isConstant(q *gojq.Query, inList bool) bool {
 	switch {
 	case q == nil:
@@ -305,7 +308,7 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	// A list with a pipe is not constant, because guard.term adds "| charge" to non-constant lists.
+	// guard.term has already appended "| charge" inside every list that is not constant, so just look for the pipe.
 	case q.Term.Array != nil:
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}
@@ -324,7 +327,7 @@ func (g *guard) charged(q *gojq.Query, cost string) *gojq.Query {
 	return pipe(q, g.charge(cost))
 }
 
-// charge returns a pass-through query that counts the named cost (see costOf) of its input.
+// charge returns a jq filter that counts the named cost (see costOf) against the limits, and outputs its input unchanged.
 func (g *guard) charge(cost string) *gojq.Query {
 	name := "_charge_" + cost
 	g.definitions[name] = "def " + name + ": " + charging(cost) + ";"
@@ -370,9 +373,9 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns jq code that goes in front of an assignment and counts its cost. Both arguments are jq code: the first lists the
-// target paths, and the second gives the number of paths that each value is assigned to. The caller must pipe each assigned value through
-// the jq code in the variable "placed", which counts the copies of that value.
+// assignment returns jq code that counts the cost of an assignment, to be put in front of it. The arguments are jq code too: paths lists
+// the targets, and places is the number of targets per value. To count copies as well, the caller must pipe each assigned value through
+// the snippet "placed".
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }
@@ -399,7 +402,7 @@ func chargeCall(cost, a, b string) string {
 	return "_charge(" + meterVariable + `; "` + cost + `"; ` + a + "; " + b + ")"
 }
 
-// charging returns pass-through jq code that counts the named cost (see costOf) of its input.
+// charging returns a jq filter that counts the named cost (see costOf) against the limits, and outputs its input unchanged.
 func charging(cost string) string { return chargeCall(cost, "null", "null") }
 
 // pathsOf returns jq code that collects the paths of f in a list.

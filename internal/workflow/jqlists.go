@@ -14,7 +14,7 @@ import (
 // shortList is the length below which caching anything about a list is not worthwhile.
 const shortList = 16
 
-// weight charges the meter for one comparison with the given data, and returns that cost in steps.
+// weight estimates the CPU cost, in steps, of comparing data with another value. It counts that cost against the limits and returns it.
 func (m *meter) weight(data any) (int, error) {
 	c := reading(data)
 	return c.steps, m.charge(c)
@@ -93,7 +93,8 @@ func (m *meter) position(list []any, wanted any) any {
 	return nil
 }
 
-// tableOf returns the hash table for list, which it builds on the second search. It returns nil before that, and for short lists.
+// tableOf returns a hash table for searching list. It returns nil if building one would not pay off: the list is short, or this is its
+// first search.
 func (m *meter) tableOf(list []any) table {
 	const entryBytes = 48
 	if len(list) < shortList {
@@ -168,7 +169,8 @@ type tails struct {
 	texts map[*byte][]byte
 }
 
-// plus returns a + b for long lists and strings. For other values it only charges the cost and returns nil, so that jq adds them.
+// plus speeds up jq's a + b for long lists and strings. For other values it counts the cost and returns nil, which tells jq to do the
+// addition itself.
 func (m *meter) plus(a, b any) any {
 	list, more := items(a), items(b)
 	text, _ := a.(string)

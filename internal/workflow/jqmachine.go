@@ -16,9 +16,8 @@ func compiling(code *gojq.Code) cost {
 	return cost{steps: 8 * instructions, bytes: 512 + 56*instructions}
 }
 
-// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It counts the slices' size three
-// times. That covers the temporary copy made when a slice grows, as well as the numbers and short strings that the slices point
-// to.
+// memoryOfMachine estimates the bytes in the variables and stacks of a running jq expression. The factor 3 allows for the copy made when a
+// slice grows, and for the numbers and short strings that the slices point to.
 func memoryOfMachine(machine gojq.Iter) (bytes int) {
 	v := reflect.Indirect(reflect.ValueOf(machine))
 	if v.Type() != machineType {

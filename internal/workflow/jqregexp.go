@@ -23,8 +23,8 @@ type patterns map[[2]any]*jqPattern
 // jqPattern is a regular expression that is compiled on first use.
 type jqPattern struct {
 	pattern
-	// first() returns the regexp for the first match, and next() the regexp for later matches. The latter consumes one byte
-	// before the match, so that ^ and \b see their context, and captures the real match as group 1.
+	// first finds the first match, and next finds later ones. A later search starts one byte early, so that ^ and \b can see what came
+	// before. So next skips that byte, and captures the real match as group 1.
 	first, next func() (*regexp.Regexp, error)
 }
 
@@ -151,8 +151,8 @@ func (s *search) find() []int {
 	if err != nil { // s.next wraps the pattern in a group, which can exceed regexp's nesting limit
 		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
 	}
-	// Count the worst case, in which every regexp instruction runs for every character. Each instruction costs 1/8 of a step, plus the
-	// cost of copying the capture groups.
+	// Estimate the CPU cost for the worst case, in which every regexp instruction runs for every character. Eight instructions count as
+	// one jq step, and capture groups cost extra.
 	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
 	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // search short text as a string, which is much faster than a metered reader
 	if isShort {
@@ -191,7 +191,7 @@ type results func() (any, bool)
 
 func (r results) Next() (any, bool) { return r() }
 
-// each returns an iterator that yields result() for each match, and charges the given bytes per result.
+// each returns an iterator that yields result() for each match. Each result counts as the given number of bytes against the memory limit.
 func (s *search) each(bytes int, result func() any) gojq.Iter {
 	return results(func() (any, bool) {
 		if !s.advance() || s.meter.spend(bytes/64, bytes) != nil {

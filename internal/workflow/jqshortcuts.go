@@ -30,7 +30,8 @@ func (m *meter) leaveShortcuts() error {
 
 const ownerVariable = "$_owner"
 
-// shortcuts holds the jq functions that addShortcuts inserts, keyed by name/arity. Their parameter o is an *owner.
+// shortcuts holds the jq helper functions that optimized expressions call, keyed by name/arity. Their parameter o is the *owner that
+// tracks which objects may be modified in place.
 var shortcuts = func() map[string]string {
 	one := func(f string) string { return "_only(o; [" + f + " | " + charging("item") + "])" }
 	place := "_only(o; " + pathsOf("l") + ") as $p | "
@@ -112,8 +113,8 @@ func (s *shortening) reduce(t *gojq.Term) {
 	}}
 }
 
-// update rewrites q, the body of a reduce, to modify objects in place. Each stage must yield exactly one result, so that jq never
-// backtracks to a modified object. *changes tracks whether an earlier stage may have modified an object.
+// update rewrites q, the body of a jq reduce, to modify objects in place. Each stage of the pipeline must yield exactly one result, or jq
+// would backtrack and see a modified object. It sets *changes once any stage may modify an object.
 func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	if q == nil || isIdentity(q) {
 		return q
@@ -135,7 +136,8 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	case t.Type == gojq.TermTypeQuery:
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
-		// Allow select only before the first in-place change. If select drops an iteration, the object must still be unchanged.
+		// jq's select may discard this iteration, but a change made in place cannot be undone. So select must come before the first
+		// change.
 		return call("select", call("_whether", o, t.Func.Args[0]))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
 		*changes = true
@@ -154,7 +156,7 @@ func isIdentity(q *gojq.Query) bool {
 	return q.Term != nil && q.Term.Type == gojq.TermTypeIdentity && q.Term.SuffixList == nil
 }
 
-// lookUp rewrites a call of IN as a hash lookup, if its candidates depend on only one variable.
+// lookUp speeds up jq's IN(...) with a hash lookup. It applies only if the searched values all come from one variable.
 func (s *shortening) lookUp(f *gojq.Func) {
 	candidates := f.Args[len(f.Args)-1]
 	source, others := sourceOf(candidates), -1
@@ -203,12 +205,12 @@ func sourceOf(q *gojq.Query) string {
 	return ""
 }
 
-// candidateList caches the values that a call of jq's IN searches. They are computed from a single variable, and the cache is valid while
-// that variable has the value in the field "source".
+// candidateList caches the candidates of a jq call such as IN($ids[]). The field source is the value of the variable ($ids) that they were
+// computed from.
 type candidateList struct{ source, candidates any }
 
-// listed returns the cached values that the IN call with this number searches. It returns nil if there are none, or if they were computed
-// from data other than the given source.
+// listed returns the cached candidates for a call of jq's IN, which is identified by number. It returns nil unless they were computed from
+// the same source.
 func (m *meter) listed(number, source any) any {
 	if last := m.lookups.lists[number]; identical(last.source, source) {
 		return last.candidates
@@ -224,8 +226,8 @@ func (m *meter) list(number, source, candidates any) any {
 	return candidates
 }
 
-// owner tracks the objects that a jq reduce may modify in place. The reduce must have created them, and each must occur only once
-// in its state.
+// owner tracks the objects that a jq reduce may modify in place instead of copying them. That is safe for an object that the reduce
+// created itself, and that occurs only once in its accumulator.
 type owner struct {
 	meter  *meter
 	owned  map[unsafe.Pointer]bool
@@ -233,8 +235,8 @@ type owner struct {
 	visits int                    // number of nodes that release may still visit
 }
 
-// only returns the single value in results. With more or fewer results, it aborts the optimized code. Because the value may get
-// stored anywhere, the objects in it are marked as no longer safe to modify in place.
+// only returns the one value in results, and aborts the optimized code unless there is exactly one. The expression may store that value
+// anywhere, so its objects are no longer modified in place.
 func (o *owner) only(results []any) any {
 	const maxVisits = 4096
 	if len(results) != 1 {

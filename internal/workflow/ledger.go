@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// A loop that changes one field of a large value must not measure the whole value in every iteration. So a run caches the sizes
-// of large parts and only adds up the new parts. It takes a census (a full measurement) only when that sum nears a limit.
+// Measuring a run's data after every change would be too slow, as when a loop changes one field of a large value. So a run caches the
+// sizes of large parts and adds up only what is new. It measures everything (a "census") only when that sum nears a limit.
 
 // ledger tracks the size of a run's data.
 type ledger struct {
@@ -18,10 +18,10 @@ type ledger struct {
 	made    int    // size of the data created since the last checkSize
 }
 
-// total holds the size and memory that a value would have if none of its parts were shared, and its nesting depth.
+// total is a value's size, memory and nesting depth. Data that the value refers to several times is counted each time.
 type total struct{ size, memory, depth int }
 
-// hugeTotal caps totals to prevent overflow, since [., .] doubles a total at almost no cost.
+// hugeTotal caps sizes to prevent integer overflow. That is easy to reach, because each [., .] in jq doubles the size at almost no cost.
 const hugeTotal = math.MaxInt >> 23
 
 func (t *total) add(part total) {
@@ -42,8 +42,8 @@ const largePart = 32
 
 func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
 
-// weigh measures data. It also returns how many nodes a second measurement would visit, which is 1 if the result is now cached.
-// The second argument is an optional earlier version of data, whose cached size saves work.
+// weigh measures the size of data, and caches the result if data is large. The result visits is the cost of measuring it again, in nodes:
+// 1 if cached. Passing an earlier version of data as before saves work.
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
 	id, matters := identityOf(data)
@@ -129,8 +129,8 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	own.addOwn(data)
 	oldOwn.addOwn(before)
 	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
-	// Count each existing item as only one byte of growth. The modified copy nearly always replaces the original, so these items rarely
-	// make the run larger.
+	// Items that the earlier version also had count as only one byte of growth each. The new version nearly always replaces the earlier
+	// one, so they rarely make the run larger.
 	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)
@@ -147,9 +147,9 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	return t
 }
 
-// hold checks data against the size limits, and wraps it in a value for the run to store. Shared parts count once, so the value
-// may be too large to serialize; see checkWhole. "before" is an optional earlier version of data, and "what" names it in errors.
-// To free memory, hold may replace the data of any of the run's values with a copy.
+// hold wraps data in a value for the run to store, after checking the size limits. Data that is referenced several times counts once, so
+// the value may still be too large as JSON; see checkWhole. Pass an earlier version of data as before, if there is one, and a name for
+// errors as what. As a side effect, any of the run's values may have its data copied, to free memory.
 func (at *activation) hold(data, before any, what string) (*value, error) {
 	if err := at.checkGrowth(); err != nil {
 		return nil, err
@@ -175,7 +175,8 @@ func (at *activation) hold(data, before any, what string) (*value, error) {
 	return v, at.meter.spend(w.visits/2+w.compared/32, 0)
 }
 
-// keep wraps data in a value that is small enough to serialize. Unlike hold, it counts a shared part once per occurrence.
+// keep wraps data in a value, and fails if the data is too large to serialize. Unlike Run.hold, it counts shared data each time it occurs,
+// as JSON would repeat it.
 func (r *Run) keep(data any, what string) (*value, error) {
 	v, err := newValue(data, what)
 	if err != nil {
@@ -194,7 +195,7 @@ func (v *value) checkWhole(maxBytes int, what string) error {
 	return nil
 }
 
-// count notes in the ledger that v added the given number of bytes to the run, unless v was already counted.
+// count adds v's size in bytes to the run's running totals. Each value is counted only once.
 func (r *Run) count(v *value, size int) {
 	if !v.counted {
 		v.counted, r.ledger.added, r.ledger.made = true, r.ledger.added+size, r.ledger.made+size
@@ -235,7 +236,7 @@ func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.eachValue(func(v *value) {
 		before := c.size()
 		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
-		// Start at depth -1, so as not to count the list that wraps a loop's outputs. That list is checked later.
+		// A loop's outputs are wrapped in a list, whose nesting depth is checked later. Start at -1 to ignore that extra level here.
 		t, _ := w.weigh(v.data, nil, -1)
 		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
 			c.bytes += v.size - (c.size() - before)

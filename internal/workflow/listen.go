@@ -21,7 +21,8 @@ import (
 // name uses the canonical form, so that equal numbers match. The "written" name keeps the original spelling, and is the only name
 // that earlier releases know.
 
-// Filter is the part of a listen task's filter that is evaluated on events. It is immutable and safe for concurrent use.
+// Filter selects the events for a listen task, as far as that is possible without knowing the run. It is immutable and safe for concurrent
+// use.
 type Filter struct {
 	// Text is the filter as JSON, for CompileFilter.
 	Text string
@@ -242,7 +243,8 @@ func (c *compiler) listenTask(task node) body {
 	return t
 }
 
-// resume waits for the events. frame.Items holds one key per awaited event; a key becomes nil once its event is in frame.Outputs.
+// resume waits for the listen task's events. The frame's Items has one key per awaited event. When an event arrives, it goes into Outputs
+// and its key is set to nil.
 func (t listenTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {

@@ -20,7 +20,8 @@ type loading struct {
 // abandoned is the panic value that aborts a compilation, even from inside a library. compiler.guarded recovers it.
 type abandoned struct{ why string }
 
-// spend adds c to the cost of the compilation, before that work is done. It panics with abandoned if a limit is exceeded.
+// spend counts c against the limits for compiling a workflow. Call it before doing the work. If a limit is exceeded, it aborts the
+// compilation with panic(abandoned{...}).
 func (l *loading) spend(c cost) {
 	switch l.spent = l.spent.plus(c); {
 	case l.spent.bytes > maxProgram:

@@ -22,8 +22,8 @@ type Mask struct {
 // secretForm is one way to write a secret.
 type secretForm struct {
 	text string
-	// unescaped lists the strings to search for after the response's URL and HTML escapes have been decoded. It is set only if text is the
-	// secret itself, and not an escaped variant.
+	// unescaped lists what the secret may look like in a response whose URL and HTML escapes have been decoded. Only the secret's plain
+	// form has this list.
 	unescaped []string
 }
 
@@ -43,7 +43,8 @@ func (m *Mask) add(secret string) {
 		return
 	}
 	own, recoded := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}, inOtherCharsets(secret)
-	// Also search for the secret with its own escapes decoded: if it contains %41, unescaping the response turns that into A.
+	// The secret may itself contain something that looks like an escape, such as %41. Unescaping the response turns that into A, so search
+	// for that form too.
 	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden {
 		own.unescaped = append(own.unescaped, text)
 	}

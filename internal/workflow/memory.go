@@ -103,8 +103,8 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-// valueMemory estimates the bytes held by the run's values plus the given values. If their sizes add up to more than MaxData,
-// shared parts were counted repeatedly, and valueMemory returns the last full measurement instead.
+// valueMemory estimates the memory of the run's values and the given values. A total size above MaxData means that shared data was counted
+// more than once, so the last full measurement is returned instead.
 func (r *Run) valueMemory(others ...*value) int {
 	size, memory := 0, 0
 	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
@@ -116,7 +116,8 @@ func (r *Run) valueMemory(others ...*value) int {
 // A substring or sublist keeps its whole source alive: ("x" * 3e7)[:1] has a size of nine bytes but retains 30 MB. So data is
 // copied when it may retain much more memory than it needs. Copying is cheap compared with having created the data that is freed.
 
-// detach copies v's data if the expressions that produced v allocated much more than v needs, so that the excess can be freed.
+// detach keeps a small result from pinning a large temporary value in memory, as a substring pins its string. It copies v's data if
+// computing v allocated much more than v needs.
 func (r *Run) detach(v *value) {
 	const slack = 8 << 10
 	made := r.meter.made
@@ -126,13 +127,13 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter adds to the run's memory count the bytes that an expression's result may keep alive.
+// enter counts an expression's result as memory of the run. The argument is how many bytes the result may keep from being freed.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }
 
-// tidy frees memory that substrings and sublists keep alive, by copying the run's values and the given values. It does so only if
-// they may retain more than twice the memory that they need, plus the given slack in bytes.
+// tidy frees large strings and lists that are kept alive only by a slice of them. It does so by copying the run's values and the given
+// values. It skips the copy unless the waste may exceed the data's own memory by slack bytes.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return

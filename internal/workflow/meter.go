@@ -18,11 +18,14 @@ type GiveWay func(Pause) (goOn bool)
 
 // Pause describes a computation that is yielding the CPU.
 type Pause struct {
-	// Memory estimates the bytes held during the pause. It excludes memory allocated after acquiring the Gate.
+	// Memory estimates the bytes that the paused computation uses. It omits what was allocated under the Gate, the semaphore for runs that
+	// need much memory.
 	Memory int
-	// Await, if not nil, must be called during the pause. It blocks until the Gate is acquired.
+	// Await is set if the computation needs the Gate, the semaphore for runs that use much memory. It must then be called during the
+	// pause, and blocks until the Gate is acquired.
 	Await func()
-	// HasGate is set if the computation resumes while holding the Gate. Such a computation must not be made to wait for memory.
+	// HasGate is set if the computation will resume holding the Gate, the semaphore for runs that need much memory. Never make such a
+	// computation wait for memory.
 	HasGate bool
 }
 
@@ -36,11 +39,12 @@ const (
 	writingCopies = 3
 )
 
-// meter counts the work of one Advance. It also serves as jq's context, because jq calls Done before each instruction.
+// meter counts the CPU work and memory of one Run.Advance call, and enforces the limits. It implements context.Context in order to count
+// jq instructions: gojq calls Done before each one.
 type meter struct {
 	context.Context
 	clock func() time.Time
-	// run provides Gate and GiveWay. If it is nil, the meter never yields and applies lower limits.
+	// run is the run being metered, or nil. Without a run, the meter applies lower limits and never yields the CPU.
 	run *Run
 
 	steps    int
@@ -120,9 +124,8 @@ func (m *meter) checkLimits() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice yields the CPU at the end of a time slice. It aborts the run instead if jq instructions have been about a hundred times too
-// slow for several seconds, as when each one hashes a huge key. Before aborting, it times some ordinary instructions, to rule out an
-// overloaded machine.
+// endSlice yields the CPU at the end of a time slice. It also stops a run whose jq instructions are few but very slow, as when each hashes
+// a huge key. An overloaded machine looks the same, so it first checks that ordinary instructions still run fast.
 func (m *meter) endSlice() {
 	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
 	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {
@@ -150,7 +153,8 @@ func (m *meter) pause(await func()) {
 	m.read = m.clock()
 }
 
-// needs announces that the run is about to use more bytes. If the total exceeds lightBytes, it blocks until it has the Gate.
+// needs must be called before the run allocates the given bytes. Only a few runs at a time may use more than lightBytes, so it may block
+// on their semaphore, the Gate.
 func (m *meter) needs(bytes int) {
 	if m.kept+bytes <= lightBytes || m.passed || m.run == nil || m.run.Gate == nil {
 		return

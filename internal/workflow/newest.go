@@ -16,8 +16,8 @@ type Move struct {
 	At time.Time `json:"at,omitzero"`
 	// Renames maps old task names to new ones. Either name may be a task path.
 	Renames map[string]string `json:"renames,omitempty"`
-	// Waiting is set if the run is waiting, as opposed to failed. The migration then keeps the deadlines of its sleeps, timeouts
-	// and callbacks. A pending call that is the same in both definitions is sent again unchanged.
+	// Waiting is true when migrating a waiting run, and false for a failed run. A waiting run keeps the deadlines of its sleeps, timeouts
+	// and callbacks. Its pending calls are resent unchanged, if their definition is the same.
 	Waiting bool `json:"waiting,omitempty"`
 }
 
@@ -37,7 +37,7 @@ func (r *Run) MoveTo(p *Program, how Move) error {
 	return nil
 }
 
-// MovedAt returns the latest Move.At applied to the run, to the millisecond. Migrations requested up to that time are obsolete.
+// MovedAt returns when the run's latest migration was requested, to the millisecond. Any request that is not newer is obsolete.
 func (r *Run) MovedAt() time.Time { return r.state.Moved.time() }
 
 // Program returns the run's current definition.
@@ -118,8 +118,8 @@ func (l list) index(name string) int {
 	return slices.IndexFunc(l, func(t *task) bool { return t.name == name })
 }
 
-// find returns the index in the new list "to" of the old task "was", or -1. It applies m.Renames, but ignores a rename whose new
-// name already exists in the old list.
+// find returns the index that the old task (was) has in the new definition's list, or -1. It follows m.Renames, except for a rename to a
+// name that the old list already has.
 func (m Move) find(was *task, from, to list) int {
 	if name := cmp.Or(m.Renames[was.path], m.Renames[was.name]); name != "" {
 		if at := slices.IndexFunc(to, func(t *task) bool { return t.name == name || t.path == name }); at >= 0 && from.index(to[at].name) < 0 {
@@ -129,8 +129,8 @@ func (m Move) find(was *task, from, to list) int {
 	return to.index(was.name)
 }
 
-// position returns the index of f's task in the new list. If the task was renamed, it stores the original name in f, so that the
-// keys that identify its calls stay the same.
+// position finds f's task in the new definition's task list, and returns its index. For a renamed task, it saves the original name in f,
+// because the keys that identify the task's calls must not change.
 func (m mover) position(f *frame, was *task, from, to list) (int, error) {
 	at, path, began := m.find(was, from, to), cmp.Or(was.path, was.name), cmp.Or(f.FormerName, was.name)
 	switch asked := cmp.Or(m.Renames[was.path], m.Renames[was.name]); {
@@ -208,7 +208,7 @@ func (f *frame) restart() {
 	*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, FormerName: f.FormerName, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
 }
 
-// sameCall reports whether two tasks agree on all the fields that their effects are built from.
+// sameCall reports whether the old and the new version of a task would send the same request or event.
 func (m mover) sameCall(from, to *task) bool {
 	differs := func(field string) bool { return !sameField(from.definition, to.definition, field) }
 	return !slices.ContainsFunc([]string{"input", "with", "emit", "run"}, differs) &&
@@ -252,8 +252,8 @@ func tasksWithin(t *task, f *frame) list {
 	return nil
 }
 
-// branches reorders the saved state of a fork's branches to match the new definition. Each branch keeps its old index in Round,
-// so that the keys that identify its calls stay the same.
+// branches reorders a fork's saved branches to match the new definition. A branch's index is part of the keys that identify its calls.
+// Those keys must not change, so the old index is kept in Round.
 func (m mover) branches(f *frame, from, to list, compete bool) error {
 	moved := make([]*frame, len(to))
 	for i, branch := range f.Children {

@@ -36,8 +36,8 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 	return r.setBody(body)
 }
 
-// chooseType picks one of the offered content types, sets it on r, and returns it. If r already has a content type, r is left
-// alone, and the result is the matching offered type, or "" if none matches.
+// chooseType picks a content type among those that the operation accepts (offered), sets it on r, and returns it. A type that r already
+// has is kept; the result is then its match in offered, or "".
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)

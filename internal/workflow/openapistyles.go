@@ -43,7 +43,8 @@ func (d *Document) styleOf(p parameter, data any) (style, error) {
 		return s, nil
 	}
 	s := style{name: cmp.Or(textOf(p.fields["style"]), known[0]), allowReserved: p.in == "query" && p.fields["allowReserved"] == true}
-	// Documents often mix up "form" and "simple". Both mean the same for a scalar, so use the default style of the location.
+	// OpenAPI documents often mix up the styles "form" and "simple". They mean the same for a scalar, so use the default for where the
+	// parameter goes (query, path and so on).
 	if !isComposite(data) && (s.name == "form" || s.name == "simple") {
 		s.name = known[0]
 	}

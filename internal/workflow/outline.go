@@ -118,8 +118,8 @@ func pathOf(route []listed) string {
 		case m.list == "catch.do":
 			names = append(names, "catch")
 		case m.name == "", m.list == "try" && m.name == "catch":
-			// Prefix the name with ~, because an empty name, or a task named "catch" inside a try, would make the path ambiguous. The
-			// result is unique: names are escaped as in JSON pointers, where ~ is always followed by 0 or 1.
+			// An empty name, or a task named "catch" inside a try, would make the path ambiguous, so add a ~. No real name can look the
+			// same, because a ~ in a name is escaped as ~0.
 			m.name = "~" + m.name
 		}
 		names = append(names, m.name)

@@ -94,7 +94,8 @@ func compileWithin(before, text, after string) (*regexp.Regexp, error) {
 	return regexp.Compile(before + text + `\E` + after) // text must have left a \Q quote open, so close it with \E
 }
 
-// sizeOfPattern returns an upper bound on r's instructions, and the number of literal characters and range bounds in r.
+// sizeOfPattern estimates how large the regexp r is once compiled. It returns an upper bound on the instructions, and the number of runes
+// in its literals and character classes.
 func sizeOfPattern(r *syntax.Regexp) (size, runes int) {
 	runes = len(r.Rune)
 	for _, part := range r.Sub {
@@ -141,8 +142,8 @@ func (p *compiledPattern) matches(text string, m *meter) bool {
 	return p.MatchReader(&meteredText{rest: text, size: p.size, meter: m})
 }
 
-// matchesPerStep converts the work of a regexp match (instructions times input bytes) to meter steps. The divisor is large
-// because usually only a few instructions are active at once.
+// matchesPerStep is how much regexp work (instructions times input bytes) counts as one jq instruction against the CPU limit. It is large
+// because most regexp instructions are idle for any one byte.
 const matchesPerStep = 64
 
 // meteredText is an io.RuneReader that charges a meter as it is read, and returns EOF early once a limit is exceeded.

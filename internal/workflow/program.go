@@ -22,10 +22,10 @@ type Program struct {
 	Secrets []string
 	// Env holds the values of $env. It is nil if document.metadata has no "sidestep.dev/env" entry.
 	Env map[string]any
-	// Emits locates the emit tasks, which need a Broker. Targets locates the calls that need a named target.
+	// Emits lists the emit tasks, which need a Broker. Targets lists the calls that name their destination instead of giving a URL.
 	Emits, Targets []Place
-	// Listens locates the listen tasks, which need a Broker, and Filters holds their event filters. Flows lists the workflows in
-	// the same namespace that "run" tasks start; each is called as a target with the workflow's name.
+	// Listens lists the listen tasks, which need a Broker. Filters has their event filters. Flows lists the workflows that "run" tasks
+	// start. These are in the same namespace, and a call's target is the workflow's name.
 	Listens, Flows []Place
 	Filters        []*Filter
 	// FlowVersions has the version that each of Flows asks for.
@@ -38,12 +38,12 @@ type Program struct {
 	ErrorComparisons []Place
 	// CatchTraps locates catches that are probably mistakes. Each Name holds the reason and a fix. Only Parse and FromYAML set it.
 	CatchTraps []Place
-	// EnvTraps locates durations and URLs that are invalid once their $env value is filled in. Each Name holds the reason.
+	// EnvTraps lists warnings about durations and URLs that a $env value makes invalid. Place.Name has the reason.
 	EnvTraps []Place
 	// Slips locates other values that are valid but probably mistakes. Each Name holds the reason and a fix.
 	Slips []Place
-	// IfUnrepeatable holds warnings about catches that retry a call, keyed by the call's target. A warning applies only if its target
-	// turns out to be unrepeatable, which the definition alone does not show.
+	// IfUnrepeatable maps a call's target to a warning that a catch retries the call. Show the warning only if that target must not be
+	// called twice, which is configured outside the definition.
 	IfUnrepeatable map[string]Place
 
 	root       *task

@@ -78,8 +78,8 @@ func KeepsInput(text string) bool {
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
 
-// keep validates the metadata entry n (see KeepKey), and reports whether it asks for data to be passed by reference. The second argument
-// is the related "output" or "read" field, which must not ask for the raw data at the same time.
+// keep reports whether the KeepKey setting n asks to pass data by reference. The node form is the matching "output" or "read" field.
+// Setting that to "raw" asks for the opposite, and is reported as a problem.
 func (c *compiler) keep(n, form node) bool {
 	if n.oneOf("reference") != "" && form.data == "raw" {
 		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)
@@ -109,8 +109,8 @@ func FilesIn(saved io.Reader) (files []*File, _ error) {
 	return files, nil
 }
 
-// WantsAnswer reports in which form the run needs the late answer with this name: as data, or as a File. Both may be true if no
-// task is waiting for that answer yet.
+// WantsAnswer reports whether the run needs the named late answer inline (data) or stored as a File. If no task is waiting for it yet, the
+// run cannot tell, and both may be true.
 func (r *Run) WantsAnswer(name string) (data, file bool) {
 	data, file = true, r.program.keeps
 	r.state.Root.walk(func(f *frame) {
@@ -130,7 +130,8 @@ func (r *Run) file(id string) *File {
 	return nil
 }
 
-// addFile registers m's data as a file of the run. key distinguishes it from other files, and must be the same in a replay.
+// addFile registers m's data as a file of the run. The file's ID is derived from key, which must be unique in the run and the same in a
+// replay.
 func (r *Run) addFile(m *Message, key string) error {
 	var f File
 	switch {
@@ -153,7 +154,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	return nil
 }
 
-// readMail prepares the late answer l for its task. If the task wants a reference, it registers a File. Otherwise it clears l.File.
+// readMail puts the late answer l in the form that its task wants: a File registered with the run, or inline data.
 func (r *Run) readMail(l *Mail, p *promise) error {
 	switch f := l.File; {
 	case p.Keeps && l.Choice == nil && l.Failure == nil:
@@ -184,8 +185,8 @@ func isReference(data any) bool {
 	return true
 }
 
-// fileSet holds copies of the files that some data refers to, keyed by ID. Any goroutine may read it. It is nil in a workflow
-// without files, where objects that look like references are ordinary data.
+// fileSet describes the files that some data refers to, keyed by ID. Its entries are copies, so any goroutine may read it. A nil set means
+// that the workflow uses no files, so nothing in the data is treated as a file reference.
 type fileSet map[string]File
 
 // filesOf returns the files that data refers to, searching at most depth levels deep.

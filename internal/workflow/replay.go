@@ -72,8 +72,8 @@ func (p *Replayer) Replay(data []byte) error {
 // HasUnseenMail reports whether the run has received late answers or events that are not in the replayed recording.
 func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
 
-// Resume ends the replay and turns recording on. It pauses the timeouts of pending calls. Late answers and events that arrived
-// after the recording are given back to the run.
+// Resume switches the run from replaying to running live, with recording on. The timeouts of pending calls start out paused. The run gets
+// back the late answers and events that were withheld because the recording lacked them.
 func (p *Replayer) Resume() {
 	r := p.Run
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
@@ -118,8 +118,8 @@ func (p *Replayer) advance() {
 	}
 }
 
-// replaceMail replaces the run's new signals (late answers and events) with the recorded signals, so that the replay sees the
-// same input as the original run. Signals that are not in the recording are kept in tape.unseen.
+// replaceMail makes a replay see the same late answers and events as the original run. It swaps the run's unprocessed ones for the
+// recorded ones. Any that the recording lacks are set aside in tape.unseen.
 func (p *Replayer) replaceMail() {
 	r, t := p.Run, &p.Run.tape
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {

@@ -27,13 +27,14 @@ type Run struct {
 	Labelled func(name, value string)
 	// Gate is a semaphore that Advance and Save acquire when they find that they need a lot of memory.
 	Gate Gate
-	// GiveWay, if not nil, is called every 50 ms during Advance to yield the CPU, and also to wait for the Gate.
+	// GiveWay, if not nil, lets other runs use the CPU. Advance calls it every 50 ms, and when it has to wait for the Gate above.
 	GiveWay GiveWay
 	// FileStore must be set if the run receives files whose content is in a store, rather than in File.Data.
 	FileStore FileStore
 	// UnrepeatableTargets names the targets whose calls must not be repeated. It overrides the metadata of the calling tasks.
 	UnrepeatableTargets []string
-	// Headers is the HeadersAttribute of the run's event. Save leaves it out, so it must be set again after Restore.
+	// Headers is $workflow.headers as JSON, taken from the HeadersAttribute of the event that started the run. It is not saved, so set it
+	// again after Restore.
 	Headers string
 
 	program *Program
@@ -143,7 +144,8 @@ func (r *Run) advance() Step {
 		}
 	}
 	r.ledger.totals, r.ledger.tails = nil, tails{} // clear these caches, which could keep a rejected result in memory
-	// The run has failed. Reset its frames, so that resuming it restarts timeouts and repeats calls that awaited a late answer.
+	// The run has failed, but may be resumed later. Prepare for that: timeouts must start over, and calls that were waiting for a callback
+	// must be sent again.
 	r.state.Root.walk(func(f *frame) {
 		f.Left, f.clock = 0, nil
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
@@ -250,7 +252,8 @@ func (at *activation) run() (*value, error) {
 	at.step = before // the task has ended, so drop the pending effects of its branches
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
-		// Reset the call, so that resuming the task repeats it. Exception: keep the result of an unrepeatable or late-answered call.
+		// The task has failed, so have its call sent again if the run is resumed. But keep a result that came from an unrepeatable call or
+		// through a callback.
 		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil {
 			at.frame.forgetEffect()
 		}
@@ -309,8 +312,8 @@ func (at *activation) begin() (wanted bool, err error) {
 	return true, err
 }
 
-// hasWaited resets the count of started tasks after a wait, because maxTasks is only meant to stop loops that never wait. A run
-// that does wait is limited by MaxLife instead.
+// hasWaited gives the run a fresh allowance of maxTasks after a wait. That limit is only meant to stop busy loops; MaxLife limits the runs
+// that wait.
 func (r *Run) hasWaited() { r.state.Tasks = 0 }
 
 // finish computes the task's output and updates the run's context.
@@ -337,7 +340,8 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 	return at.output, nil
 }
 
-// within sets *deadline on the first call, and returns a timeout error once that deadline has passed. A nil limit means no timeout.
+// within enforces a timeout. The first call computes *deadline from limit, and calls after the deadline return an error. A nil limit means
+// no timeout.
 func (at *activation) within(limit *span, deadline *moment) error {
 	if limit == nil {
 		return nil

@@ -7,7 +7,8 @@ import (
 
 // Schedule describes the times and events that start runs automatically.
 type Schedule struct {
-	// On is non-nil if Broker events start runs. An event must match one of Filters in full. With no Filters, every event matches.
+	// On is the location of schedule.on, or nil if Broker events do not start runs. An event starts a run if it matches all attributes of
+	// one of Filters, or if there are no Filters.
 	On      *Place
 	Filters []map[string]string
 	// After is the delay between the end of one scheduled run and the start of the next, or 0 if schedule.after is not set.

@@ -47,8 +47,8 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 		return nil, references.err
 	}
 	var size schemaSize
-	// If a $ref points outside "$defs" and "definitions", any value may be a subschema. So measure again, this time also counting the
-	// values under "enum" and "examples".
+	// The estimate normally skips the values under "enum" and "examples". But a $ref that points outside "$defs" and "definitions" can
+	// make any value a subschema, so then measure again with them.
 	if size.add(document, "", "", 0); size.strays > 0 {
 		size = schemaSize{all: true}
 		size.add(document, "", "", 0)
@@ -117,8 +117,8 @@ func lastLeaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	return last
 }
 
-// maxSchemaParts limits the number of values in a schema that could be subschemas. The jsonschema library checks each of them,
-// and keeps several errors for each invalid one.
+// maxSchemaParts limits how many values in a schema could be subschemas. That bounds the work and memory of the jsonschema library, which
+// checks each one and keeps several errors per invalid one.
 const maxSchemaParts = 2 * maxSubschemas
 
 // schemaSize estimates the cost of compiling a schema in advance, because the jsonschema library cannot be interrupted.
@@ -133,8 +133,8 @@ type schemaSize struct {
 	bytes      int // memory for parsed numbers
 }
 
-// add adds data to the estimate, and returns the CPU cost of comparing data with another value. The argument "keyword" is the
-// schema key whose value is data, and "parent" is the key one level up.
+// add adds one part of a schema to the estimate: data is the value at parent.keyword. It returns the CPU cost of comparing data with
+// another value.
 func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
 	s.parts++
 	switch v := data.(type) {
@@ -161,8 +161,8 @@ func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing 
 				containers++
 			}
 		}
-		// Estimate the cost of the library's check for duplicate items. In a short list, the library compares all pairs. In a
-		// long list it compares hashes, so count only nested lists and objects, because their hashes can collide.
+		// The jsonschema library checks lists for duplicates, so add that cost. In a short list it compares all pairs. In a long list it
+		// uses hashes, and only nested lists and objects can collide and need comparing.
 		const short = 20
 		if len(v) <= short {
 			containers = len(v)

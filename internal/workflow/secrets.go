@@ -135,7 +135,8 @@ func newCredentials(l login, uri *expression, headers, query template) *credenti
 	return t
 }
 
-// remember copies the variables used by t into a call's arguments, so that t can be evaluated at send time. A nil t copies nothing.
+// remember saves the variables that the credentials need in a call's arguments, because credentials are evaluated only when the call is
+// sent. It does nothing if t is nil.
 func (t *credentialsTemplate) remember(at *activation, arguments map[string]any) {
 	if t == nil {
 		return
@@ -145,7 +146,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of returns the Credentials for the call e, or nil if t is nil. It uses the variables that t.remember stored in the given map.
+// of binds t to the call e, using the variables that t.remember saved in arguments. It returns nil if t is nil.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil
@@ -270,8 +271,8 @@ func (r *resolution) hide(t template, data any) (err error) {
 	return err
 }
 
-// hideWithin adds to r.Mask each value of the named secrets that occurs in the given JSON text. Longer values are cut out of the
-// text first, so that a short value such as "shop" is not masked merely because a token contains it.
+// hideWithin finds which values of the named secrets occur in the JSON being sent, and adds them to r.Mask. It matches the longest first,
+// so that a short value such as "shop" is not masked just because it occurs inside a token.
 func (r *resolution) hideWithin(sent string, names []string) {
 	var values []string
 	for _, name := range names {

@@ -44,8 +44,8 @@ func shownPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// MaskOfPath returns a Mask that hides the tokens in u's path and query, because error pages often echo them. The Mask covers
-// only tokens that are hard-coded in the given definition.
+// MaskOfPath returns a Mask for secret tokens that the definition hard-codes in u's path or query. They need masking because error pages
+// often echo the URL.
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {
@@ -85,7 +85,8 @@ func (r *resolution) resolveURL(uri *expression) error {
 	for _, name := range uri.secrets {
 		for _, secret := range r.secrets[name] {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))
-			// Do not mask a value that may be in the URL by chance, because it is very short or appears in the expression itself.
+			// Mask the secret values that went into the URL. Skip matches that may be a coincidence: very short values, and text that is
+			// written in the expression itself.
 			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) {
 				r.Mask.addPartOfURL(secret)
 				found = true
@@ -98,8 +99,8 @@ func (r *resolution) resolveURL(uri *expression) error {
 	return nil
 }
 
-// addPartOfURL masks a secret that is part of a URL. It also masks the pieces that a server may echo separately: the path, the
-// query, values with credential-like names, and segments or values that are too long to be ordinary words.
+// addPartOfURL registers a secret URL, or part of one, for masking. A server may echo only a piece of it, so the path, the query and
+// anything that looks like a token are masked separately too.
 func (m *Mask) addPartOfURL(secret string) {
 	const shortestPath, shortestToken, maxTokens = 8, 16, 16
 	m.add(secret)

@@ -104,9 +104,9 @@ func cloneTop(data any) any {
 	return data
 }
 
-// To preserve sharing, a saved run lists its "repeats": JSON nodes that are the same in memory as an earlier node. Nodes are
-// numbered in the order in which they are written, skipping the nodes inside a repeat. Each repeat is stored as two varints: its
-// distance from the previous repeat, and the number of the earlier node.
+// JSON cannot express that two nodes share memory, so a saved run lists such "repeats" separately. Nodes are numbered as they are written,
+// skipping those inside a repeat. A repeat is stored as two varints: its distance from the previous repeat, and the number of the node
+// that it repeats.
 
 // folding finds the shared parts of a run's values when the run is saved.
 type folding struct {
@@ -137,7 +137,8 @@ func (f *folding) fold(data any) any {
 	return data
 }
 
-// unfold restores shared memory in freshly decoded values. It replaces each node listed in repeats by its first occurrence.
+// unfold makes data that was shared in memory before saving shared again after decoding. It replaces each node listed in repeats by its
+// first occurrence.
 func unfold(values []any, repeats []byte) {
 	next := func() int {
 		n, length := binary.Uvarint(repeats) // returns 0 when repeats is exhausted

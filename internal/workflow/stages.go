@@ -11,16 +11,18 @@ type Stage struct {
 	StageID
 	// Target is the target or flow that the stage calls. Origin is the scheme and host of a "call: http", if they are fixed.
 	Target, Origin string
-	// Wait is the length of a fixed wait. Open is set if the stage's duration is unpredictable. Limited is set if it may queue first.
+	// Wait is how long the stage sleeps, if that is fixed. Open means that its duration cannot be predicted. Limited means that a rate or
+	// concurrency limit may delay it.
 	Wait          time.Duration
 	Open, Limited bool
-	// Inner holds the first stage of each task list that runs concurrently inside this stage. Normally the stage ends when all
-	// lists have ended. With Compete it ends when any list ends, and with Detached at once. With Repeats it runs its list once per item.
+	// Inner has the first stage of each nested task list. The lists run concurrently, and by default this stage waits for all of them.
+	// Compete means that it waits for only one, and Detached for none. Repeats means that it is a loop over its list.
 	Inner                      []*Stage
 	Compete, Detached, Repeats bool
 	// Next holds the stages that may follow, of which a run takes one. nil stands for the end of the list.
 	Next []*Stage
-	// Outer is the enclosing stage, and Branch is the index of this stage's list in Outer.Inner. A catch has the same Branch as its try.
+	// Outer is the enclosing stage. Branch says which of Outer's task lists (Outer.Inner) this stage is in. A catch counts as part of its
+	// try's list.
 	Outer  *Stage
 	Branch int
 }
@@ -31,7 +33,8 @@ type StageID struct {
 	If            bool
 }
 
-// The choices that Run.Chose reports for a loop. For other stages, the choice is an index into Stage.Next.
+// Run.Chose reports which way a run went at a stage. For a loop it reports one of these values, and for other stages an index into
+// Stage.Next.
 const (
 	LoopBegins = iota
 	LoopRepeats

@@ -24,7 +24,7 @@ type state struct {
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
 	// Moved is when the run's latest migration to another definition was requested.
 	Moved moment `json:"moved,omitempty"`
-	// Bookmark tells the caller where the recording of the run's inputs continues. This package does not interpret it.
+	// Bookmark is an opaque string that the caller saves with the run; see SetBookmark.
 	Bookmark string `json:"bookmark,omitempty"`
 }
 
@@ -37,10 +37,12 @@ type frame struct {
 	At  int `json:"at,omitempty"`
 	// FormerName is the task's original name if a migration renamed it. It keeps the idempotency keys of its calls unchanged.
 	FormerName string `json:"formerName,omitempty"`
-	// Exited is set if the list was left with "then: exit". Lost is set if the branch failed while others were still competing.
+	// Exited is set if a task ended its list with "then: exit". Lost is set if this is a branch of a racing fork, and it failed while
+	// others were still running.
 	Exited bool `json:"exited,omitempty"`
 	Lost   bool `json:"lost,omitempty"`
-	// Raw is the task's untransformed input, or the list's output once the list has ended. Input is nil until the task starts.
+	// Raw is the current task's input before "input.from" is applied. Input is the result, or nil until the task starts. After the last
+	// task, Raw holds the task list's output.
 	Raw      *value   `json:"raw"`
 	Input    *value   `json:"input,omitempty"`
 	Started  moment   `json:"started,omitempty"`
@@ -50,13 +52,13 @@ type frame struct {
 	// Until is when a wait task, or the delay before a retry, ends.
 	Until moment `json:"until,omitempty"`
 
-	// Items is a loop's list, Next the first iteration not yet started, and Outputs the results of a parallel loop. A listen task
-	// uses Items and Outputs too.
+	// These fields track a loop. Items is the list to loop over, Next is the next iteration to start, and Outputs collects a parallel
+	// loop's results. A listen task reuses Items and Outputs for its awaited and received events.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
-	// UsualNames handles correlation values that are non-canonical numbers, such as 7.0 for 7. It maps the key that a listen task waits
-	// for to the key for the canonical number. An event with either key ends the wait.
+	// UsualNames lets a listen task that waits for a value such as 7.0 accept 7 too. It maps the wait key for the number as written to the
+	// key for its canonical form. An event with either key ends the wait.
 	UsualNames map[string]string `json:"usualNames,omitempty"`
 
 	// Caught is the error that a try task's catch is handling.
@@ -68,17 +70,18 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Promise is set if the call will answer later, through a callback link. Asked counts how often such an answer has failed.
-	// The count is part of the call's key, so that a repeated call gets a fresh link.
+	// Promise is set if the server will answer later, through a callback URL. Asked counts the failures of such answers. It is part of the
+	// call's key, so that each retry gets a new callback URL.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
-	// Unsure is set if the server may still be processing an earlier attempt at the call. Conflict is the time of the server's
-	// first 409.
+	// Unsure is set if the server may still be processing an earlier attempt at this call, and so may answer a retry with 409. Conflict is
+	// when the first such 409 came.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
 	// LimitKey is the key under which the call counts against the task's Limit. It is evaluated together with Arguments.
 	LimitKey string `json:"limitKey,omitempty"`
-	// Dated is when Arguments were evaluated, if they depend on the time. Setting "stale" makes the next Advance evaluate them again.
+	// Dated is when Arguments were evaluated. It is set only if they use the current time. Run.Refresh sets stale to have the next Advance
+	// evaluate them again.
 	Dated moment `json:"dated,omitempty"`
 	stale bool
 	// Attempts is nil until an attempt has failed.
@@ -168,10 +171,11 @@ type saved struct {
 const (
 	plainFormat   = 1
 	escapedFormat = 2
-	// foldedFormat is like escapedFormat, but stores shared data only once, and null for each further occurrence. It is used only for runs
-	// that are too large for older releases anyway.
+	// foldedFormat is like escapedFormat, but writes shared data once, and null wherever it recurs. Older releases cannot read it, so it
+	// is used only for runs that would be too large for them anyway.
 	foldedFormat = 3
-	// filesFormat is foldedFormat for a run with files. It has its own number because older releases would lose the files.
+	// filesFormat is the same as foldedFormat, for a run that refers to files. The separate number keeps older releases from loading the
+	// run and losing its files.
 	filesFormat = 4
 )
 

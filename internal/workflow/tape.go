@@ -26,7 +26,8 @@ type tape struct {
 	on   bool
 	data []byte
 
-	// ticks counts the calls of Run.tick in this Advance. readings records the ticks at which the run's time moved forward.
+	// These let a replay see the same times as the original run. We count the Run.tick calls in each Advance, and record a reading for
+	// each call that moved the time forward.
 	ticks     int
 	readings  []clockReading
 	replaying bool
@@ -74,7 +75,8 @@ func (r *Run) Now() time.Time { return r.now }
 // Bookmark returns the string last passed to SetBookmark. It is "" if the run was saved by a release that had no bookmarks.
 func (r *Run) Bookmark() string { return r.state.Bookmark }
 
-// SetBookmark saves text with the run. The caller uses it to remember where the recording of the run's inputs continues.
+// SetBookmark saves an opaque string with the run. A caller that records the run's inputs uses it to remember its position in that
+// recording.
 func (r *Run) SetBookmark(text string) { r.state.Bookmark = text }
 
 func (t *tape) numbers(all ...int64) {
@@ -115,7 +117,8 @@ func (t *tape) json(v any) {
 	putText(t, text)
 }
 
-// tick moves r.now to the latest clock reading, so that a timeout that starts after a long computation gets its full duration.
+// tick brings the run's time up to date during an Advance. A timeout that starts after a long computation would be cut short if it counted
+// from the old time.
 func (r *Run) tick() {
 	t := &r.tape
 	switch t.ticks++; {
@@ -149,7 +152,8 @@ func (r *Run) tapeAdvance() {
 	t.flag(false)
 }
 
-// tapeReadings completes the entry that tapeAdvance started, by appending the clock readings taken during the Advance.
+// tapeReadings records the times that the run read from the clock during an Advance, for replay. This completes the entry begun by
+// tapeAdvance.
 func (r *Run) tapeReadings() {
 	for _, read := range r.tape.readings {
 		r.tape.numbers(int64(read.tick), int64(read.now))
@@ -158,7 +162,8 @@ func (r *Run) tapeReadings() {
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
 }
 
-// tapeEffect starts a tape entry for e. It writes nothing and returns false if recording is off or e is no longer pending.
+// tapeEffect begins an entry about the call e in the run's replay recording (the tape). It does nothing and returns false if recording is
+// off or e is no longer pending.
 func (r *Run) tapeEffect(op int64, e *Effect) bool {
 	if all := r.step.Effects; !r.tape.on || e.number >= len(all) || all[e.number] != e {
 		return false

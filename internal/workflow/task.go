@@ -32,7 +32,8 @@ type task struct {
 
 // body implements one kind of task.
 type body interface {
-	// resume continues from the frame until the task completes or has to wait. The error is errWaiting, ended or an *Error.
+	// resume runs the task from its saved progress, until it completes or has to wait. The error is errWaiting, an *Error, or of the type
+	// "ended".
 	resume(at *activation) (output *value, err error)
 }
 
@@ -61,7 +62,8 @@ const (
 	answersKey    = ownPrefix + "answers-within"
 )
 
-// siblings lists the valid "then" values for the tasks of one list, apart from continue and end.
+// siblings lists where a task may jump with "then": the tasks of its own list, and possibly "exit". The always valid "continue" and "end"
+// are not listed.
 type siblings []string
 
 func (c *compiler) list(n node) list { return c.listWith(n, string(thenExit)) }

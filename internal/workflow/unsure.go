@@ -15,8 +15,8 @@ func (r *Run) Doubt(e *Effect) {
 	}
 }
 
-// DoubtAll records that another process may have been executing the run up to the given time, so servers may still be processing
-// the run's calls. Until that time plus Patience, every new call is marked Unsure, so that a 409 response is retried.
+// DoubtAll warns the run that another process may have executed it until the given time. Servers may still be processing that process's
+// calls, and answer ours with 409. So a 409 is retried for every call that starts before that time plus Patience.
 func (r *Run) DoubtAll(before time.Time) {
 	r.state.UnsureUntil = max(r.state.UnsureUntil, momentOf(before.Add(Patience)))
 }

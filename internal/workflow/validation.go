@@ -88,9 +88,10 @@ func (e evaluated) add(i int) {
 	}
 }
 
-// apply checks data against s. On a match, it sets the flags in "outer" for the items or members of data that s has checked.
+// apply validates data against s. On success it marks in outer which items or members s has checked. An enclosing schema needs that for
+// unevaluatedItems and unevaluatedProperties.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// Stop circular references here too. The check at load time misses a reference if it is under a name that is also a schema keyword.
+	// The load-time check for circular references misses those under a property that is named like a schema keyword. Stop them here.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}

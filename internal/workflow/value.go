@@ -36,7 +36,7 @@ const nodeSize = 8
 
 func (e *extent) size() int { return e.nodes*nodeSize + e.bytes }
 
-// measure returns the size and memory of data. For excessive nesting or an overlong number, it reports a size above limit.
+// measure returns the size and memory of data. Data that is nested too deeply or has an overlong number counts as larger than limit.
 func measure(data any, limit int) extent {
 	e := extent{limit: limit}
 	if e.add(data, 0); e.unfit {

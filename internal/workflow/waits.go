@@ -13,7 +13,8 @@ import (
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name identifies the awaited signal. For an answer, it is the name passed to Run.Promise. For an event, it is from Filter.Names.
+	// Name is the key that an incoming answer or event must have to end this wait. It comes from Run.Promise for an answer, and from
+	// Filter.Names for an event.
 	Name string
 	// Task is the path of the task that waits.
 	Task string
@@ -68,7 +69,8 @@ type promise struct {
 	Keeps   bool     `json:"keeps,omitempty"`
 }
 
-// Promise ends the call e and makes its task wait for the late answer called name. choices, if set, lists the valid answers.
+// Promise records that the server will answer the call e later. The task then waits for a Mail with the given name. If choices is set, it
+// lists the valid answers.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices, Keeps: e.Keeps}); !until.IsZero() {
@@ -80,7 +82,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend postpones the deadlines of late answers that are overdue at the given time. The callback supplies each new deadline.
+// Extend gives more time to calls whose late answer is overdue. It calls later for each new deadline.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
@@ -98,8 +100,8 @@ func (r *Run) Post(l Mail) {
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *bufferedMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		if l.File != nil {
-			// Register the file now, so that it does not expire in the store. Any error is reported later, by the task that
-			// consumes the signal.
+			// Register the file now, so that it does not expire while this answer or event is buffered. The task that consumes it will
+			// report any error.
 			_ = r.addFile(&l.Message, l.For)
 		}
 		r.state.Mail = append(r.state.Mail, &bufferedMail{Mail: l})
@@ -111,7 +113,7 @@ func (r *Run) sortMail() {
 	slices.SortStableFunc(r.state.Mail, func(a, b *bufferedMail) int { return a.At.Compare(b.At) })
 }
 
-// openMail makes the next buffered signal visible to tasks. It returns false if all signals are already visible.
+// openMail lets the tasks see the next buffered answer or event. It returns false if they have seen them all.
 func (r *Run) openMail() bool {
 	for _, l := range r.state.Mail {
 		if l.Opened == 0 {
@@ -123,13 +125,14 @@ func (r *Run) openMail() bool {
 	return false
 }
 
-// hasCome reports whether the deadline m has passed. While the run processes an answer or event that was sent before m, it
-// returns false, so that the answer or event counts as on time.
+// hasCome reports whether the deadline m has passed. An answer or event that was sent before m counts as on time, so the result is false
+// while the run is processing one.
 func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
 
-// takeMail removes and returns the first visible signal for any of the given names, or nil if there is none.
+// takeMail removes and returns the first buffered answer or event for any of the given wait names, or nil. It sees only those that
+// openMail has released to the tasks.
 func (at *activation) takeMail(names ...string) *Mail {
 	r := at.Run
 	i := slices.IndexFunc(r.state.Mail, func(l *bufferedMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })
@@ -148,8 +151,8 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail discards buffered answers and events that have expired or exceed the buffer's limits. It keeps any that have not been made
-// visible to tasks yet.
+// dropMail discards buffered answers and events that have expired or exceed the buffer's limits. It keeps those that the tasks have had no
+// chance to see yet.
 func (r *Run) dropMail() {
 	count, size := 0, 0
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {

@@ -15,8 +15,8 @@ type yamlReader struct {
 	lines     map[string]int // line of each field; nil if lines are not needed
 	remaining int            // bytes that may still be produced; aliases can expand a short text enormously
 	problems  Problems
-	// anchored caches each YAML anchor's data for reuse by aliases. If the map is nil, each alias is read again, to record the
-	// line numbers of its fields.
+	// anchored caches the data of each YAML anchor for its aliases. Leave it nil to read each alias in full, which is needed to record
+	// line numbers.
 	anchored map[*yaml.Node]any
 	memory   int // estimated memory of the resulting data
 }
@@ -24,8 +24,8 @@ type yamlReader struct {
 // yamlNodeBytes is the memory of a parsed yaml.Node, including its parent's pointer to it.
 const yamlNodeBytes = 192
 
-// yamlNodes returns an upper bound on the number of YAML nodes in text, without parsing it. Parsing a text like [0,0] takes a
-// hundred times its length in memory.
+// yamlNodes returns an upper bound on the YAML nodes in text, so that we can check before parsing. Parsing dense YAML such as [0,0] takes
+// a hundred times its length in memory.
 func yamlNodes(text []byte) int {
 	nodes := 2
 	for i, c := range text {

@@ -2,8 +2,8 @@ package clusterbackends
 
 import corev1 "k8s.io/api/core/v1"
 
-// stepsBeginEarly is an annotation on the ConfigMap sidestep-state that lets steps begin before their event is stored. It is set
-// only if all dispatchers support that, because an older release would run the steps again when it reads the stored event.
+// stepsBeginEarly is the annotation on sidestep-state that lets an event's steps begin before the event is stored. All dispatchers must
+// support that first: an older one would read the stored event and run the steps again.
 const stepsBeginEarly = "sidestep.dev/steps-begin-early"
 
 // StepsBeginEarly reports whether steps may begin before their event is stored.

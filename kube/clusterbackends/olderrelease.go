@@ -42,8 +42,8 @@ func NoteRollbackRevision(state *corev1.ConfigMap, revision int) {
 	}
 }
 
-// EndOlderRelease undoes AnnounceOlderRelease once the dispatchers have been rolled out twice: back to the older release, and
-// forward again. It reports whether it changed state.
+// EndOlderRelease ends the rollback that AnnounceOlderRelease began, and reports whether it did. It waits for two rollouts of the
+// dispatchers: one back to the older release, and one forward again.
 func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	announced, err := strconv.Atoi(state.Annotations[rollbackRevision])
 	if err != nil || revision < announced+2 {
@@ -54,8 +54,8 @@ func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	return true
 }
 
-// TakesPlain returns nil if this process accepts a connection to the store without TLS. A rollback needs that, because an older release's
-// store does not support TLS.
+// TakesPlain returns an error if this process insists on TLS to the store. That would break a rollback, because an older release's store
+// has no TLS.
 func (s *Store) TakesPlain() error {
 	if s.mayBePlain() {
 		return nil

@@ -30,7 +30,7 @@ type State struct {
 	Config manifest.Config `json:"config"`
 	// Homes names the backends on which new logs are created, and to which existing logs move.
 	Homes backends.Homes `json:"homes"`
-	// Wanted holds the Homes of a newer config-sidestep that cannot be applied yet. Only a metric uses it.
+	// Wanted names the backends that a newer config-sidestep asks for, while that config cannot be applied. Only a metric uses it.
 	Wanted *backends.Homes `json:"wanted,omitempty"`
 	// Backends holds the backends in Config and any earlier backends that still have logs, keyed by ID.
 	Backends map[string]backends.Spec `json:"backends"`

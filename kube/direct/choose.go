@@ -21,7 +21,7 @@ type path struct {
 	total  int
 }
 
-// share is one revision's share of the traffic. upTo is the sum of the percentages of this share and all earlier ones.
+// share is one revision's part of a traffic split. Its upTo is cumulative: a 20/80 split has 20 and 100.
 type share struct {
 	upTo                int
 	headers             []event.Attribute
@@ -83,9 +83,9 @@ func (p *path) fits(e *event.Event) bool {
 	return true
 }
 
-// choose picks a random revision, weighted by traffic share, and returns one of its servers. If any revision has no usable
-// server, it returns nil, so that all events go through the ingress. Sending only that revision's events there would skew the
-// shares, because the ingress splits them among all revisions again.
+// choose picks a revision at random, weighted by traffic share, and returns one of its servers. If any revision has no usable server, it
+// returns nil, so that every event goes through the ingress. A fallback for just that revision would skew the split, because the ingress
+// would spread its events over all revisions.
 func (p *path) choose(key string) egress.Server {
 	if !p.callable() {
 		return nil

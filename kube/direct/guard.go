@@ -116,7 +116,7 @@ func (r *Router) RespectForStandIns(g Guard) {
 	r.markDirty()
 }
 
-// guarded returns the KIngresses. It sets the barred field of each KIngress whose gateway must not be bypassed.
+// guarded returns the KIngresses with g's verdict applied. Where g forbids bypassing the gateway, the reason is in the barred field.
 func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	if g == nil {
 		return all
@@ -143,8 +143,8 @@ var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose ru
 // kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
 var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
 
-// AndMesh extends g to forbid direct calls if traffic to the gateway passes through a service mesh, as reported by behindProxy.
-// Probing the step's pods cannot detect such a mesh, because a probe only notices a proxy in front of the probed pod.
+// AndMesh extends g to forbid direct calls when the gateway is behind a service mesh proxy, according to behindProxy. Our probes cannot
+// find this out, because they go only to the step's pods.
 func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 	return func(class string) error {
 		why := g(class)

@@ -223,7 +223,8 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 	case s.Percent < 0 || s.Percent > 100:
 		return split{}, fmt.Errorf("its revision %s gets %d percent", s.ServiceName, s.Percent)
 	}
-	// Merge the split's and the path's headers into one value per name. Despite the name AppendHeaders, an ingress overwrites them.
+	// Merge the headers that the KIngress sets on the path and on the split. Each name gets one value, because an ingress replaces
+	// headers, despite the name AppendHeaders.
 	all := maps.Clone(s.AppendHeaders)
 	if all == nil {
 		all = make(map[string]string, len(p.AppendHeaders))

@@ -31,7 +31,8 @@ func (p *peers) at(ctx context.Context, address string) *peer {
 	return s
 }
 
-// group updates the named group to have the peers at the given addresses. It marks the name and the addresses as used.
+// group creates or updates the named group of servers to have the given addresses. It adds the name and addresses to used, so that p.keep
+// retains them.
 func (p *peers) group(ctx context.Context, name string, addresses []string, podNames map[string]string, used map[string]bool) (_ *servers.Group, all []*peer) {
 	var pods []servers.Pod
 	for _, address := range addresses {
@@ -49,7 +50,8 @@ func (p *peers) group(ctx context.Context, name string, addresses []string, podN
 	return p.groups[name], all
 }
 
-// keep removes every group and peer whose name or address is not in the given set, and stops probing those peers.
+// keep forgets the servers and server groups that are no longer used, and stops probing those servers. The set has both group names and
+// server addresses.
 func (p *peers) keep(used map[string]bool) {
 	for name, g := range p.groups {
 		if !used[name] {

@@ -20,7 +20,7 @@ const (
 	probePause    = 100 * time.Millisecond
 	probePauseMax = 30 * time.Second
 	probesAtOnce  = 32
-	// A server that fails is probed again after a growing backoff. steady is how long it must stay usable to reset that backoff.
+	// steady is how long a server must stay healthy before the backoff between its probes is reset.
 	steady = time.Minute
 )
 

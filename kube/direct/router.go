@@ -101,9 +101,9 @@ func (r *Router) markDirty() {
 	}
 }
 
-// Run keeps the routes up to date until ctx ends, and then clears them. Run must not be called concurrently. The caller must
-// create the cache c with the options from ByObject, and start it. Pass true for autoscalers if the process may watch
-// PodAutoscalers and Metrics. Otherwise activators are never bypassed.
+// Run keeps the routes up to date until ctx ends, and then clears them. Do not call it concurrently. The caller must create c with the
+// options from ByObject, and start it. Set autoscalers if we may watch PodAutoscalers and Metrics; without them, calls never bypass
+// Knative's activator.
 func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error {
 	all := newObjects(r.markDirty)
 	type watched struct {
@@ -132,7 +132,7 @@ func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error
 	return nil
 }
 
-// contained wraps the given function to recover from panics, which are fatal in an informer. The offending object counts as deleted.
+// contained wraps set, so that a panic does not crash the informer's process. An object that causes a panic is treated as deleted.
 func (r *Router) contained(set func(key string, object any) bool) func(key string, object any) bool {
 	return func(key string, object any) (news bool) {
 		if panics.Contain(r.logger, func() error { news = set(key, object); return nil }, "object", key) != nil {

@@ -13,11 +13,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// wakeAnnotation can turn off waking a Knative Service ahead of its events. It is also read from the KIngress, because a workflow's "call:
-// http" has only a URL, and no annotations of its own.
+// wakeAnnotation lets a Knative Service opt out of being scaled up from zero ahead of its events. We read it from the KIngress too,
+// because a workflow's "call: http" gives only a URL, and no object to read annotations from.
 const wakeAnnotation = "sidestep.dev/wake"
 
-// traffic lists the revisions that get enough of the hosts' traffic to be worth scaling up from zero ahead of an event.
+// traffic lists the revisions to scale up from zero before an event reaches one of the hosts. Revisions with only a small share of the
+// traffic are left out.
 type traffic struct {
 	hosts, revisions []string
 	noWake           bool
@@ -82,8 +83,8 @@ func (r *Router) scales(o *objects) map[string]channel.Scale {
 	return all
 }
 
-// activators returns the activator through which to wake each of the revisions, or nil if the host's events go through the gateway. All
-// dispatchers pick the same activator. Otherwise the autoscaler would add up the first request that each activator reports, and
+// activators returns the Knative activator through which to wake each revision, or nil if the host is called through the gateway. All
+// dispatchers must pick the same activator. If several activators each reported a request, the autoscaler would add them up and
 // overestimate the load.
 func (r *Router) activators(host string, revisions []string) (all []egress.Activator) {
 	t := r.table.Load()

@@ -16,10 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
-// StandIns lists the stand-ins: Knative Services that run the steps of other Knative Services. It is immutable.
-//
-// A stand-in is used for all its steps or for none. Calling it bypasses the steps' gateway, so each step's KIngress must meet the
-// conditions for direct calls.
+// StandIns lists the stand-ins. A stand-in is one Knative Service that runs several steps in one pod, in place of their own Services.
+// Calling it bypasses the steps' gateway, so it is used only if every one of its steps may be called directly. StandIns is immutable.
 type StandIns struct {
 	// Map has the stand-ins that are used, and the Services that they stand in for.
 	Map colocate.Map
@@ -67,7 +65,8 @@ func (r *Router) setStandIns(now *StandIns) {
 	}
 }
 
-// withStandIns updates the stand-ins, and adds their hosts to the given set, so that stand-ins are called directly too.
+// withStandIns refreshes the stand-ins (Knative Services that run several steps in one pod). It adds their hosts to the set of hosts whose
+// pods we call directly.
 func (r *Router) withStandIns(all *objects, g Guard, hosts map[string]bool) map[string]bool {
 	if r.standInsChanged == nil {
 		return hosts
@@ -141,7 +140,8 @@ func (f *standInFinder) find(called map[string]bool) *StandIns {
 	return out
 }
 
-// use adds the stand-in with the given KIngress to m, as a pod that runs the given steps. It returns the stand-in's host.
+// use routes the given steps to a stand-in, by adding it to m as a pod that runs them all. The argument "in" is the stand-in's KIngress,
+// and the result is its host.
 func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) string {
 	host, uid := f.hosts(in.namespace, in.name)[0], standin.PodUID(in.namespace, in.name, in.claims)
 	p := colocate.Pod{ID: uid, Name: in.name, UID: uid, Namespace: in.namespace, Sidecar: "http://" + host, OnDemand: true, StandIn: true, Ports: make(map[string]uint16)}
@@ -153,7 +153,8 @@ func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) 
 	return host
 }
 
-// apart returns the reason why a Knative Service must not be colocated, either as a step or as a stand-in. It returns nil if it may be.
+// apart returns why a Knative Service must not take part in running several steps in one pod, or nil. It applies both to the steps and to
+// the stand-in that would run them.
 func (f *standInFinder) apart(in *ingress) error {
 	switch {
 	case in.optedOut:

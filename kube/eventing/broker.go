@@ -89,8 +89,8 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	} {
 		follow(manage, f.condition, is.GetCondition(f.of))
 	}
-	// Report the state of the channel's only subscription as the Broker's filter condition, because that subscription fans out
-	// the events that match several Triggers.
+	// Knative's Broker has a condition for its filter component. Our equivalent is the channel's only subscription, which fans out the
+	// events that match several Triggers.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
 	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()

@@ -10,10 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// setDurability copies the workflow's durability setting to the desired channel ("want"). The existing channel ("is") may be nil.
-// DurableCalls needs a log of finished calls, which older dispatchers cannot read. While an older dispatcher is running,
-// setDurability returns errAwaitsUpgrade instead of turning that log on. An unreachable dispatcher never causes the log to be
-// turned off.
+// setDurability copies the workflow's durability setting to the desired channel, want. The existing channel, is, may be nil. Older
+// dispatchers cannot read the call log that DurableCalls needs, so until they are gone, it returns errAwaitsUpgrade instead. A dispatcher
+// that is merely unreachable never turns the call log off.
 func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	wanted := cmp.Or(w.file.Channel.Durability, sequence.DurableCalls)
 	if w.Upgraded != nil && wanted == sequence.DurableCalls && (is == nil || is.Spec.Workflow.Durability != wanted) {

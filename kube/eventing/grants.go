@@ -11,9 +11,9 @@ import (
 
 const notGranted = "SecretNotGranted"
 
-// checkGrants records in the ReferencesResolved condition whether the workflow may read its Secrets. The definition is applied even
-// without access, because a run may catch the error. Secrets cannot be watched, so checkGrants returns errUnresolved even if access is
-// granted, which schedules the next check.
+// checkGrants reports in the ReferencesResolved condition whether the workflow may read its Secrets. Missing access does not block the
+// workflow, because a run may catch the error. We cannot watch Secrets, so we poll: errUnresolved requeues the workflow, and is returned
+// even if access is granted.
 func (w *workflow) checkGrants(ctx context.Context) error {
 	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
 	if len(names) == 0 || w.Grants == nil {

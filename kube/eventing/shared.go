@@ -182,8 +182,8 @@ func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 	return unknown
 }
 
-// outcome converts err to a reconcile result. If the given object refers to a kind that the controller is not allowed to watch,
-// the result requeues the object after resolveInterval, to poll for changes.
+// outcome converts err to a reconcile result. It falls back to polling, every resolveInterval, if the object refers to a kind that we may
+// not watch.
 func (r *Shared) outcome(ctx context.Context, who client.Object, err error) (ctrl.Result, error) {
 	result, err := outcome(ctx, err)
 	if err == nil && result.RequeueAfter == 0 && r.Refs.Unwatched(client.ObjectKeyFromObject(who)) != "" {

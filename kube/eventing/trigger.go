@@ -76,8 +76,8 @@ type trigger struct {
 	flags feature.Flags
 }
 
-// withoutBroker records in the Trigger's status that its Broker is missing. Without a Broker the broker class is unknown, so
-// Knative's controller reports this too. Both controllers use the same reason, so that neither overwrites the other's condition.
+// withoutBroker records in the Trigger's status that its Broker is missing. Knative's controller does the same, since nobody can tell
+// whose Trigger this is. We use Knative's reason string, so that the two do not keep overwriting each other.
 func (w *trigger) withoutBroker(name string) {
 	const reason = "BrokerDoesNotExist"
 	if is := w.Status.GetCondition(eventingv1.TriggerConditionBroker); is == nil || is.Reason != reason {

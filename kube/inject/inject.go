@@ -23,14 +23,13 @@ const (
 	Label = "sidestep.dev/inject"
 	// PortsAnnotation lists the steps' ports in the format of sidecar.ParsePorts. The default is all declared TCP ports.
 	PortsAnnotation = "sidestep.dev/ports"
-	// ClaimsAnnotation sets the size of the volume for events that do not fit into the sidecar's memory, as a quantity of bytes.
-	// With 0 there is no volume, and such events are stored instead.
+	// ClaimsAnnotation sets the size of the pod's volume for events that are too large for the sidecar's memory, such as 256Mi. With 0
+	// there is no volume, and such events are stored outside the pod.
 	ClaimsAnnotation = "sidestep.dev/claims"
 )
 
-// The volumes that are added with the sidecar, and their mount paths. A pod's own volume named ClaimsVolume is used as it is. The
-// steps and the sidecar must see a file under the same path, so volumes are mounted under /sidestep and not under /var/run, which
-// is a symbolic link in some images.
+// These are the sidecar's volumes and mount paths. If the pod already has a ClaimsVolume, it is reused. We mount under /sidestep because
+// /var/run is a symlink in some images, and a file must have the same path for the steps and the sidecar.
 const (
 	ClaimsVolume = "sidestep-claims"
 	ClaimsPath   = "/sidestep/claims"
@@ -49,8 +48,8 @@ const (
 	// total memory: see heapSpare in cmd/sidecar.
 	inMemory    = 32 << 20
 	memoryLimit = 160 << 20
-	// These divide the pod-level memory limit, if there is one: payload files may use a quarter, and in-memory events an eighth.
-	// The shares are small so that a crashed sidecar can restart while its leftover files still use memory.
+	// If the pod has a pod-level memory limit, payload files may use 1/4 of it, and events in memory 1/8. That leaves room to restart a
+	// crashed sidecar, whose old files still use memory.
 	claimsShare   = 4
 	inMemoryShare = 8
 	nobody        = 65532
@@ -277,8 +276,8 @@ func (in *injection) user() *int64 {
 	return &id
 }
 
-// livenessProbe returns the sidecar's probe, or nil if Istio has already injected its proxy. Istio redirects only the probes that
-// exist at that time. Under STRICT mTLS, a probe added later would fail and take the pod out of its Services.
+// livenessProbe returns the sidecar's probe, or nil if Istio has already injected its proxy. Under STRICT mTLS, a probe works only if
+// Istio has rewritten it, which Istio does during injection. Ours would come too late, fail, and take the pod out of its Services.
 func (in *injection) livenessProbe() *corev1.Probe {
 	isProxy := func(c corev1.Container) bool { return c.Name == "istio-proxy" }
 	if s := &in.pod.Spec; slices.ContainsFunc(s.InitContainers, isProxy) || slices.ContainsFunc(s.Containers, isProxy) {

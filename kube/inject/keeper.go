@@ -24,8 +24,8 @@ import (
 
 // Names of the Kubernetes objects that the Keeper maintains. The Secrets are in Sidestep's namespace, and are installed empty.
 const (
-	// SlipSecret holds the keys that sign routing slips, the lists of steps that dispatchers send to sidecars; see ring.Slips. Dispatchers
-	// mount its ring.Current entry.
+	// SlipSecret holds the keys that sign routing slips (see ring.Slips). A slip tells a sidecar which steps to run. Dispatchers mount
+	// only the current key, ring.Current.
 	SlipSecret = "sidestep-slip-key"
 	// CertificateSecret has the certificate of the webhook.
 	CertificateSecret = "sidestep-injector-tls"

@@ -91,8 +91,8 @@ func (k *Keeper) update(ctx context.Context, cm *corev1.ConfigMap, keys string) 
 	return nil
 }
 
-// owner returns the CRD as an owner, so that objects made in users' namespaces are deleted with it.
-// Without the CRD, as in a test, there is no owner.
+// owner returns an owner reference to Sidestep's CRD, so that uninstalling deletes what we created in users' namespaces. It returns nil if
+// the CRD cannot be read, as in a test.
 func (k *Keeper) owner(ctx context.Context) []metav1.OwnerReference {
 	crd := &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "apiextensions.k8s.io/v1", Kind: "CustomResourceDefinition"}}
 	if err := k.Client.Get(ctx, types.NamespacedName{Name: crdName}, crd); err != nil {

@@ -27,8 +27,8 @@ type Webhook struct {
 	Logger *slog.Logger
 }
 
-// Handle implements admission.Handler. It denies a pod only for errors that its author must fix, because a denial takes effect
-// regardless of failurePolicy.
+// Handle implements admission.Handler. It denies a pod only for mistakes in the pod's own spec. Our own failures must not become denials,
+// which block the pod whatever the failurePolicy.
 func (w *Webhook) Handle(ctx context.Context, r admission.Request) (response admission.Response) {
 	defer func() {
 		if v := recover(); v != nil { // recover here to admit the pod; controller-runtime's own recovery would deny it

@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 )
 
-// Leases is the number of Leases that Services are hashed onto. Name returns their names.
+// Leases is the fixed number of Lease objects. Each Service is assigned to one of them by hash.
 const Leases = 8
 
 // Name returns the name of the ith Lease.

@@ -9,9 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// CertificateContainer is the name of the init container that generates a sidecar's key. It publishes the certificate as its
-// termination message. Only the pod's kubelet writes that message to the pod's status, so no CA is needed to prove who owns the
-// certificate.
+// CertificateContainer names the init container that generates a sidecar's TLS key. The container publishes the certificate in the pod's
+// status, as its termination message. Only that pod's kubelet writes the message, so the certificate can be trusted without a CA.
 const CertificateContainer = "sidestep-certificate"
 
 // certificateStatus returns the status of the pod's CertificateContainer, or nil if there is none.

@@ -62,7 +62,7 @@ type carrier struct {
 	pod     *corev1.Pod
 	sidecar int32 // the sidecar's port
 	out     colocate.Pod
-	// conflicting holds the services for which EndpointSlices list two different ports, one of which must be stale.
+	// conflicting is the set of Services whose EndpointSlices disagree about this pod's port, which means that one slice is stale.
 	conflicting map[string]bool
 }
 
@@ -210,9 +210,8 @@ func (f *finder) slice(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// scanEndpoints records this process's zone and which pods are terminating. It takes the zone from the EndpointSlice because that
-// needs no permission to read nodes, and works before our pod is ready. One slice is enough to mark a pod as terminating, because
-// the other slices and the Pod object may lag behind.
+// scanEndpoints learns two things from an EndpointSlice. One is our own zone: this way needs no permission to read nodes, and works before
+// our pod is ready. The other is which pods are terminating. We believe the first slice that says so, because other objects may lag.
 func (f *finder) scanEndpoints(s *discoveryv1.EndpointSlice) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
@@ -257,7 +256,8 @@ func has(p *corev1.Pod, address string) bool {
 	return slices.ContainsFunc(p.Status.PodIPs, func(i corev1.PodIP) bool { return want.Equal(net.ParseIP(i.IP)) })
 }
 
-// selects reports whether Kubernetes created s from the Service's selector, and the Service has not opted out of colocation.
+// selects reports whether s may be used to find steps that share a pod. We trust only EndpointSlices that Kubernetes built from the
+// Service's selector, and a Service can opt out.
 func (f *finder) selects(service *corev1.Service, s *discoveryv1.EndpointSlice) bool {
 	switch {
 	case service.Spec.Type == corev1.ServiceTypeExternalName || len(service.Spec.Selector) == 0:

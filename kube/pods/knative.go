@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// knative records the steps of a Knative Service. They are containers in one pod, where the sidecar owns the serving port. Calls
-// use the Service's address so that Knative can autoscale it, including to zero. The URL path selects the step.
+// knative records a Knative Service that runs several steps as containers of one pod. Calls go to the Service's address, so that Knative
+// can still autoscale it, even to zero. Our sidecar listens on the serving port, and picks the step by URL path.
 func (f *finder) knative(s *corev1.Service) {
 	text := s.Annotations[StepsAnnotation]
 	switch {

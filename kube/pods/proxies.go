@@ -42,7 +42,8 @@ func keepMesh(p, kept *corev1.Pod) *corev1.Pod {
 type proxies struct {
 	all   bool // this process is in a mesh
 	hosts map[string]bool
-	// routes holds the hosts of Knative Services. meshed holds the namespaces in which a revision has a Pod in a mesh.
+	// routes is the set of hosts that are Knative Services. The set "meshed" has the namespaces where any Knative revision has a Pod in a
+	// service mesh.
 	routes, meshed map[string]bool
 }
 

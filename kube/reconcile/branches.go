@@ -18,9 +18,8 @@ import (
 // branchPoll is how often a Parallel is checked while one of its branches has no Subscription.
 const branchPoll = 15 * time.Second
 
-// branch sets a warning condition on the channel of a Parallel's new branch if Knative will never subscribe to it. This happens
-// when Knative cannot update the existing Subscriptions. The Parallel still shows as ready, but would wait for the branch
-// forever.
+// branch warns that a branch added to a Parallel will never get events. That happens when Knative fails to update the Parallel's existing
+// Subscriptions. The Parallel still shows as ready, so we set a condition on the branch's channel.
 func (w *work) branch(ctx context.Context) {
 	manage := w.c.Conditions()
 	name, kind := sequence.OwnerOf(w.c.Name)

@@ -39,11 +39,11 @@ type want struct {
 	subscriptions map[types.UID]int64
 	// without lists the subscriptions that every dispatcher must have dropped.
 	without []types.UID
-	// place, if set, names the backends that every dispatcher must use for the channel's log. uses, if set, is the ID of a
-	// backend that every dispatcher must have opened.
+	// Every dispatcher must use the backends in place for the channel's log, and must have opened the backend whose ID is in uses. Both
+	// are optional.
 	place *dispatcherstatus.Place
 	uses  string
-	// shared requires every dispatcher to keep payloads after delivery, because another subscription may need them.
+	// shared means: wait until no dispatcher deletes payloads right after delivery, because another subscription may need them.
 	shared bool
 	// partitions and workflows require every dispatcher to support partitioned logs and workflows, respectively.
 	partitions, workflows bool
@@ -55,11 +55,11 @@ type finding struct {
 	replicas int
 	// early is true if polling for this state began less than learnTime ago.
 	early bool
-	// Each of these describes a dispatcher that lags behind: it does not know the channel (unknown), may still accept the
-	// channel's events (unclosed), or still uses the channel (present).
+	// These three name a dispatcher that has not caught up. It may not know the channel yet (unknown), may still accept the channel's
+	// events (unclosed), or may still use the channel (present).
 	unknown, unclosed, present string
-	// "elsewhere" names a dispatcher that does not use the wanted backends yet. "alone" names a dispatcher that may still delete
-	// payloads right after delivery.
+	// These two also name a dispatcher that has not caught up. It may not use the wanted backends yet (elsewhere), or may still delete
+	// payloads right after delivery (alone).
 	elsewhere, alone string
 	// former names a dispatcher that is too old to support partitions or workflows.
 	former string
@@ -191,8 +191,8 @@ func NewDispatchers(reader client.Reader, namespace string, labels map[string]st
 	}
 }
 
-// Await starts polling whether the dispatchers have reached the state w, until Done is called. It does not block, and returns the
-// latest result, or nil if there is none yet.
+// Await has the dispatchers polled in the background for whether they have reached the state w. It returns the latest result at once, or
+// nil if there is none yet. Call Done to stop the polling.
 func (r *Dispatchers) Await(key types.NamespacedName, w want) *finding {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,7 +282,8 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	return news
 }
 
-// record stores the poll result f in w and enqueues the channel. If f is unchanged or w is outdated, it does nothing and returns false.
+// record saves a new poll result and requeues the channel. It returns false without doing so if the result is unchanged, or the channel no
+// longer waits for w.
 func (r *Dispatchers) record(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
 	r.mu.Lock()
 	same := r.waiting[key] != w || w.found != nil && reflect.DeepEqual(w.found, f)

@@ -38,7 +38,8 @@ func (w *work) notifyDroppedAt(ctx context.Context, p *v1alpha1.Position) error 
 	return notice.Tell(ctx, w.group(w.c, p), nameOf(&p.Subscriber))
 }
 
-// dropNotice returns a DropNotice whose Backend the caller must set. It is a no-op notice until the payload stores are open.
+// dropNotice returns a DropNotice, which tells waiting callers that their events were dropped. The caller must set its Backend. The notice
+// does nothing if the payload stores are not open yet.
 func (s *System) dropNotice(ctx context.Context) (n channel.DropNotice, _ error) {
 	room := s.room.Load()
 	if room == nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// earlyStepsPoll is how often dispatchers are polled for whether they can begin steps before an event is stored. After an
-// upgrade, polling continues until the last old dispatcher is gone.
+// earlyStepsPoll is how often we ask whether all dispatchers support early steps, which start before their event is stored. After an
+// upgrade, we keep asking until the last old dispatcher is gone.
 const earlyStepsPoll = 2 * time.Second
 
 // letStepsBeginEarly waits until every dispatcher can begin steps before their event is stored, and then enables that feature in

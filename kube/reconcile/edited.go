@@ -28,7 +28,8 @@ import (
 // The controller therefore copies a changed Subscription to status.positions only when all Subscriptions match the Sequence.
 // While any entry in status.positions is out of date, dispatchers pause the whole flow; see watch.EditMost.
 
-// An edited Sequence is compared with its Subscriptions every editPoll. Once watch.EditMost has passed, the interval is lateEditPoll.
+// After a Sequence is edited, we check every editPoll whether Knative has updated its Subscriptions. If that takes longer than
+// watch.EditMost, we slow down to lateEditPoll.
 const (
 	editPoll     = 250 * time.Millisecond
 	lateEditPoll = 5 * time.Second
@@ -36,8 +37,8 @@ const (
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
-// holdEdit postpones changes to a Sequence's steps until Knative has updated all the Sequence's Subscriptions. It takes the
-// channel's new status.positions, and resets the changed entries to their stored values.
+// holdEdit keeps a half-finished edit of a Sequence from taking effect. Until Knative has updated all the Sequence's Subscriptions, it
+// reverts the changed entries in next, the channel's new status.positions.
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {
@@ -74,7 +75,8 @@ func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	}
 }
 
-// mayWait records that a flow is being edited, and reports whether the edit began less than watch.EditMost ago.
+// mayWait reports whether to keep waiting for an edit of the flow to complete. The wait starts with the first call, and lasts at most
+// watch.EditMost.
 func (r *Reconciler) mayWait(flow types.NamespacedName) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,7 +139,7 @@ func (w *work) disagreement(ctx context.Context, flow string) (string, error) {
 			return "channel " + name, nil
 		}
 	}
-	// Check for a channel past the last step. It belongs to a removed step, so the change is unfinished until Knative deletes it.
+	// If the edit shortened the Sequence, it is complete only once Knative has deleted the channel after the new last step.
 	next := new(v1alpha1.SidestepChannel)
 	name := fmt.Sprintf("%s-%d", flow, len(steps))
 	err = w.Client.Get(ctx, types.NamespacedName{Namespace: namespace, Name: name}, next)
@@ -158,7 +160,7 @@ func (w *work) read(ctx context.Context, kind schema.GroupVersionKind, name stri
 	return u, err
 }
 
-// delivers reports whether c has this generation of a subscription, and lists the subscription as active in status.positions.
+// delivers reports whether the subscription is active on c, at exactly the given generation.
 func delivers(c *v1alpha1.SidestepChannel, uid types.UID, generation int64) bool {
 	for i := range c.Status.Positions {
 		if p := &c.Status.Positions[i]; p.Subscriber.UID == uid && p.State == v1alpha1.Active {

@@ -14,8 +14,8 @@ import (
 // stuckAfter is how long a channel in a terminating namespace keeps draining without making progress.
 const stuckAfter = 10 * time.Second
 
-// inEndingNamespace returns a request for each channel in a terminating namespace. Kubernetes deletes objects one kind at a time,
-// so the channels would otherwise keep accepting events after their subscribers are gone.
+// inEndingNamespace requeues all channels of a terminating namespace, so that they stop accepting events. Waiting for their deletion would
+// be too late, because Kubernetes may delete their subscribers first.
 func (r *Reconciler) inEndingNamespace(ctx context.Context, namespace client.Object) []ctrlreconcile.Request {
 	if namespace.GetDeletionTimestamp().IsZero() {
 		return nil

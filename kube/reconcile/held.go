@@ -84,8 +84,8 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 	return w.moveEvents(ctx, m, to)
 }
 
-// moveFromEachBackend moves the events out of a deleted channel's ordered log, one backend at a time. A single moveEvents call
-// could miss some: an ordered log is read only from its oldest backend, and a deleted channel never finishes changing backends.
+// moveFromEachBackend empties an ordered log whose channel was deleted while moving between backends. That move will never finish, and an
+// ordered log is read only from its oldest backend. So each backend has to be emptied in turn.
 func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
 	place := w.admin.Place(m.From.Log)
 	defer func() { err = errors.Join(err, w.admin.Set(m.From.Log, place)) }()
@@ -100,8 +100,8 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll moves a deleted channel's remaining events to paused channels, where they wait for an operator. Before the channel's
-// drain deadline (while late is false), it moves only the events of subscriptions that are already in the Moving state.
+// holdAll moves a deleted channel's undelivered events to paused channels, where they wait for an operator. The argument late means that
+// the drain deadline has passed. Until then, holdAll only continues moves that have already begun.
 func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	if w.holdTime() == 0 {
 		return true, nil
@@ -194,13 +194,13 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 // unusableHost stands in for a subscriber that cannot be used. No such host exists (RFC 2606).
 const unusableHost = "unusable-subscriber.invalid"
 
-// oldestAnnotation is set on a channel that keeps a removed subscription's events. It records when the oldest of them was first
-// stored, so that the payload sweeper does not delete their payloads.
+// oldestAnnotation keeps the sweeper from deleting payloads that a removed subscription's events still need. It is set on the channel that
+// keeps those events, and says when the oldest was first stored.
 const oldestAnnotation = "sidestep.dev/oldest"
 
-// cleanUpHeld deletes a temporary channel once it is empty. Such channels keep the events left by a rollback or by a removed
-// subscription. A removed subscription's channel is also deleted when it expires or its namespace is over quota. If the
-// subscription reappears, its events are moved back to it.
+// cleanUpHeld looks after a temporary channel that keeps the events left by a rollback or a removed subscription. It deletes the channel
+// once it is empty. A removed subscription's events are moved back if the subscription reappears, and dropped if they expire or the
+// namespace is over quota.
 func (w *work) cleanUpHeld(ctx context.Context) error {
 	ps := w.c.Status.Positions
 	if !isHeld(w.c) && w.c.Labels[returnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {

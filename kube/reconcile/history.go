@@ -26,9 +26,8 @@ const (
 	historyName  = "sidestep-history"
 	historyClaim = "data-" + historyName + "-0"
 	historyPoll  = 3 * time.Second
-	// volumeTimeout is how long the history pod may wait for its first volume before being stopped. This is less than the
-	// five-minute timeout of Helm and Flux. A stopped pod is restarted every volumeRetry, because many provisioners create
-	// volumes only for pending pods.
+	// volumeTimeout is how long the history pod may wait for its first volume. We then stop the pod, before Helm or Flux times out after
+	// five minutes. We start it again every volumeRetry, because many provisioners create a volume only for a pending pod.
 	volumeTimeout = 3 * time.Minute
 	volumeRetry   = time.Hour
 	// historyStartedAnnotation is set on sidestep-state while the controller wants the history pod to run. If it is set and the
@@ -64,7 +63,7 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if err != nil {
 		return err
 	}
-	// On a new installation, read config-sidestep directly, so that history is turned on or off before the first run starts.
+	// A new installation has no applied config yet. Use config-sidestep itself, so that history is decided before the first run starts.
 	if state.Empty() {
 		state.Config, _ = watch.Config(settings) // ignore the error, which followConfig reports
 	}
@@ -146,8 +145,8 @@ func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *co
 		scale.Spec.Replicas = replicas
 		return p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
 	}
-	// Set the annotation after scaling up, and delete it before scaling down. In the other order, a crash could leave the
-	// annotation set with 0 replicas, which would look as if an operator had stopped the pod.
+	// The "started" annotation with 0 replicas means that an operator has stopped the pod. A crash must not leave us in that state, so set
+	// the annotation after scaling up, and delete it before scaling down.
 	started := metav1.HasAnnotation(state.ObjectMeta, historyStartedAnnotation)
 	switch {
 	case run && started:

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// inInnerFlows counts the events that c has sent to nested flows and still expects back. It is for a channel that is being
-// deleted, or that keeps the events of a removed subscription.
+// inInnerFlows counts the events that c has sent to nested flows and still expects back. The channel c must be on its way out: either
+// deleted, or only keeping a removed subscription's events.
 func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (int64, error) {
 	if !c.Spec.AwaitFlows || remover.FlowOf(origin(c)) == (remover.Flow{}) {
 		return 0, nil

@@ -29,17 +29,18 @@ const inventoryPoll = time.Second
 // stock is a snapshot of the inventory of consumer groups. Its slices and maps are immutable.
 type stock struct {
 	all inventory.List
-	// unowned lists the groups that belong to no channel. records holds their latest record counts.
+	// unowned lists the consumer groups that belong to no channel. The map below has the latest record count of each.
 	unowned inventory.List
 	records map[inventory.ID]count
 	// incomplete is true while a restore is still missing a subscription.
 	incomplete bool
-	// taken is when the channels were listed. adopted is when a restored subscription last took over a consumer group; initially
-	// it is the controller's start time.
+	// taken is the time of this snapshot's channel listing. The field "adopted" is when a subscription restored from a backup last took
+	// over its old consumer group, or else when the controller started.
 	taken, adopted time.Time
 }
 
-// sharedStock guards the snapshot that System writes and reconciliations read. A nil *sharedStock is empty.
+// sharedStock holds the latest inventory of consumer groups, behind a lock. System writes it, and reconcilers read it. A nil *sharedStock
+// is empty.
 type sharedStock struct {
 	mu sync.Mutex
 	is stock
@@ -99,7 +100,7 @@ type inventoryKeeper struct {
 	nextSearch map[string]time.Time // keyed by backend ID
 	written    inventory.List
 	encoded    []byte // cached encoding of the written list
-	// owned caches the consumer groups that belong to channels. versions holds the resource versions that the cache was built from.
+	// owned caches the consumer groups that belong to channels, as of the resource versions below.
 	owned    inventory.List
 	versions map[types.UID]string
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// join sets a condition and emits an event if spec.join cannot take effect. It only warns, because we cannot reject the channels
-// that Knative creates for a Parallel. The warning appears on the Parallel's ingress channel.
+// join warns if spec.join cannot take effect, with a condition and a Kubernetes event on the Parallel's ingress channel. A warning is all
+// that we can do: Knative creates a Parallel's channels, and we cannot reject them.
 func (w *work) join(ctx context.Context) {
 	why, err := w.joinProblem(ctx)
 	manage := w.c.Conditions()

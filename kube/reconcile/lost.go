@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. Dispatchers keep publishing
-// meanwhile, so it creates the log with all its groups at once and leaves the status unchanged. That way no group misses records.
+// recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. The channel's status is left unchanged,
+// so dispatchers keep publishing. The log is therefore created together with all its groups, so that none misses a record.
 func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error {
 	if err := w.confirm(ctx); err != nil {
 		return err

@@ -34,8 +34,8 @@ func placeOf(p *v1alpha1.Place, ordered bool) swapbackend.Place {
 	}
 }
 
-// locate sets w.admin, and tells it which backends hold the channel's log. The backends come from the channel's status, and
-// default to the namespace's backend.
+// locate prepares the backend client w.admin for this channel, by telling it where the log is stored. That comes from the channel's
+// status, and defaults to the namespace's backend.
 func (w *work) locate(ctx context.Context) (err error) {
 	if w.admin, err = w.Backend(ctx); err != nil {
 		return err
@@ -171,7 +171,8 @@ func (w *work) groups() []string {
 	return names
 }
 
-// wantPlace adds the log's backends to the state that dispatchers must reach. It does nothing unless the log is changing backends.
+// wantPlace makes a moving log wait for the dispatchers. It adds to the given requirements that all of them use the log's current
+// backends. It does nothing for a log that is not moving.
 func (w *work) wantPlace(to *want) {
 	if !w.moves() {
 		return
@@ -191,8 +192,8 @@ func (w *work) wantPlace(to *want) {
 // alone reports whether a log has exactly one group, and that group is active.
 func alone(ps []v1alpha1.Position) bool { return len(ps) == 1 && ps[0].State == v1alpha1.Active }
 
-// endEarlyDeletion tells dispatchers to stop deleting payloads right after delivery, unless the log still has a single consumer group and
-// that group is active. It reports whether it changed the status.
+// endEarlyDeletion tells dispatchers to stop deleting payloads right after delivery, once that is no longer safe. It is safe only while
+// the log has a single consumer group, which is active. The result says whether the status changed.
 func (w *work) endEarlyDeletion() (changed bool) {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyAllowed || alone(w.c.Status.Positions) {
 		return false
@@ -201,8 +202,8 @@ func (w *work) endEarlyDeletion() (changed bool) {
 	return true
 }
 
-// mayMakeGroups reports whether consumer groups may be added. That requires every dispatcher to have stopped deleting payloads
-// right after delivery.
+// mayMakeGroups reports whether it is safe to add consumer groups. It is not while any dispatcher still deletes payloads right after
+// delivery, because a new group would need those payloads too.
 func (w *work) mayMakeGroups() bool {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyEnding {
 		return true

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// namesFlawed records why the payload store cannot reserve unique names, which are needed to prevent duplicate runs. It also
-// requeues all channels. An empty string clears the problem.
+// namesFlawed records a problem with deduplicating runs, and requeues all channels. The argument says why the payload store cannot reserve
+// unique run names. "" clears the problem.
 func (s *System) namesFlawed(flaw string) {
 	s.mu.Lock()
 	s.namesFlaw = flaw
@@ -16,7 +16,8 @@ func (s *System) namesFlawed(flaw string) {
 	s.poke()
 }
 
-// runsOnce sets a warning condition if the channel must prevent duplicate runs, but the payload store cannot reserve unique names.
+// runsOnce sets a warning condition if the channel should prevent duplicate runs but cannot. Duplicates are prevented by reserving each
+// run's name in the payload store, which not every store supports.
 func (w *work) runsOnce() {
 	if flaw := w.settings.namesFlaw; flaw != "" && takesNames(w.c) {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "%s", flaw)
@@ -25,7 +26,8 @@ func (w *work) runsOnce() {
 	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // cannot fail, as Ready does not depend on it
 }
 
-// takesNames reports whether a channel reserves unique names, which it does for deduplication and scheduled workflows.
+// takesNames reports whether a channel prevents duplicate runs by reserving their names in the payload store. Deduplicating flows and
+// scheduled workflows do.
 func takesNames(c *v1alpha1.SidestepChannel) bool {
 	if c.Spec.Deduplicate != "" && !sequence.IsInner(c.Name) {
 		return true

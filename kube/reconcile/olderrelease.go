@@ -25,15 +25,15 @@ func (s *System) announceOlderRelease(ctx context.Context) error {
 	})
 }
 
-// endOlderRelease closes the one-hour rollback window early if the dispatchers have been upgraded again. Late answers, joins and
-// workflows are stalled while the window is open, because they need side logs.
+// endOlderRelease ends rollback mode before its hour is up, if the dispatchers have been upgraded again. That matters because rollback
+// mode turns off side logs, which stalls late answers, joins and workflows.
 func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (ended bool, err error) {
 	revision, err := s.dispatchersRevision(ctx)
 	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
 		return false, err
 	}
-	// Check that no dispatcher runs the older release, which is recognized by its lack of support for early steps. The latest rollout may
-	// be unfinished, or may only have restarted the older release.
+	// A new rollout does not prove an upgrade: it may be unfinished, or just a restart of the older release. So ask the dispatchers. Only
+	// upgraded ones support early steps.
 	if all, err := s.allKnowEarlySteps(ctx); !all {
 		return false, err
 	}

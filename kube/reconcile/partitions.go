@@ -15,8 +15,8 @@ func (w *work) wantsPartitions() int {
 	return cmp.Or(w.c.Spec.Partitions, w.settings.State.Config.Dispatch.Partitions)
 }
 
-// mayPartition returns an error for a new partitioned PerKey channel while any dispatcher lacks partition support. That
-// dispatcher would write all keys to the first partition.
+// mayPartition returns an error if it is too early to create a PerKey channel with several partitions. All dispatchers must be upgraded
+// first, because an old one would write every key to the first partition.
 func (w *work) mayPartition() error {
 	if w.wantsPartitions() <= 1 || !w.description().Ordered {
 		return nil

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// A step is paused by an annotation on its channel. Editing a Sequence can give a step another channel, so the annotation must follow the
-// step. By then Knative may have deleted the old channel, so the controller lists the paused steps on the first channel in advance. It
-// moves the annotations while the whole flow is still paused for the edit (see holdEdit), so that a paused step gets no call in between.
+// This file keeps steps paused across an edit of their Sequence. A pause is an annotation on the step's channel. An edit may give the step
+// another channel, and Knative may delete the old one before we see it. So the controller keeps a list of the paused steps on the first
+// channel, and restores the annotations from it. The whole flow is paused meanwhile (see holdEdit), so no call slips through.
 
 // pausesAnnotation holds a pauseRecord as JSON, while a step of the Sequence is paused.
 const pausesAnnotation = "sidestep.dev/paused-steps"
@@ -50,8 +50,8 @@ func (w *work) recordPauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// movePauses moves the pause annotations to the channels that the paused steps have after an edit of the Sequence. It updates the saved
-// list of paused steps last, so it is safe to retry after a failure.
+// movePauses keeps the same steps paused after a Sequence is edited. A pause is an annotation on a step's channel, and an edit may give
+// the step another channel. A failed call is safe to retry, because the saved list of paused steps is updated last.
 func (w *work) movePauses(ctx context.Context) error {
 	var was pauseRecord
 	first, err := w.stepChannel(ctx, 0)
@@ -85,8 +85,8 @@ func (w *work) movePauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// maxPausedSteps limits the steps in a pauseRecord, which comes from an annotation that users can overwrite. The engine has the same limit
-// when it matches the old steps of an edited flow to the new steps.
+// maxPausedSteps limits the size of a pauseRecord, because users can overwrite the annotation that it is read from. It equals the engine's
+// limit for matching a flow's steps before and after an edit.
 const maxPausedSteps = 128
 
 // readPauses returns the steps of w.c's Sequence and which of them are paused, or nil if a step is missing. It finds the steps by

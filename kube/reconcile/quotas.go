@@ -89,7 +89,7 @@ func (s *System) checkQuotas(ctx context.Context) {
 	}
 }
 
-// oneNamespace reports whether all channels are in the same namespace, in which case no space is reserved for others.
+// oneNamespace reports whether all channels are in the same namespace. If so, quotas need not leave storage free for other namespaces.
 func (s *System) oneNamespace() bool {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Reader.List(context.Background(), &all, client.UnsafeDisableDeepCopy); err != nil {

@@ -38,8 +38,8 @@ const (
 	maxLagPoll = time.Minute
 	// sinkPoll is how often a dead letter sink is resolved again, because sinks are not watched.
 	sinkPoll = 5 * time.Minute
-	// leaveWait limits the wait for dispatchers to stop using a channel before its log is deleted. Waiting is only an
-	// optimization: a dispatcher that publishes to the deleted log gets an error and switches to its current table.
+	// leaveWait is how long we wait for dispatchers to stop using a channel before we delete its log anyway. That is safe: a publish to
+	// the deleted log fails, and the dispatcher then switches to its newest routing table.
 	leaveWait = 5 * time.Second
 	// startPoll is how often a channel is reconciled while the configuration in effect is not known yet.
 	startPoll = 100 * time.Millisecond
@@ -199,7 +199,7 @@ func (w *work) keep(ctx context.Context) error {
 	}
 	w.c.Conditions().InitializeConditions()
 	if w.c.Status.ObservedGeneration == 0 {
-		// Set the default only on new channels, so that existing ones keep the default that they were created with.
+		// Record the short-circuit default when a channel is created, so that a later change of that default does not affect it.
 		w.c.Status.DefaultShortCircuit = v1alpha1.Always
 	}
 	w.c.Status.ObservedGeneration = w.c.Generation
@@ -382,7 +382,8 @@ func (w *work) makeGroups(ctx context.Context) error {
 	return nil
 }
 
-// retire takes each subscription that was removed from spec.subscribers one step further towards deleting its consumer group.
+// retire advances the removal of subscriptions that have left spec.subscribers. Each call may move them one state closer to having their
+// consumer group deleted.
 func (w *work) retire(ctx context.Context) error {
 	ps, changed, dropped := w.c.Status.Positions, false, int64(0)
 	for i := range ps {

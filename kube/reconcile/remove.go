@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// remove drains a deleted channel and then deletes its log. Until status.backend is cleared, dispatchers keep delivering the
-// channel's events but accept no new ones from outside.
+// remove drains a deleted channel and then deletes its log. While it drains, dispatchers deliver its events but accept no new ones from
+// outside. Clearing status.backend ends that.
 func (w *work) remove(ctx context.Context) error {
 	if !controllerutil.ContainsFinalizer(w.c, Finalizer) {
 		w.forget(w.key())
@@ -62,12 +62,12 @@ func (w *work) remove(ctx context.Context) error {
 	return nil
 }
 
-// formerWait is how long a deleted channel waits, past its drain deadline, for an unreachable backend that its log was moving away from.
-// Without this limit, a backend that never recovers would block the deletion of the namespace forever.
+// formerWait keeps a dead backend from blocking a namespace's deletion forever. A deleted channel's log may still be partly on an old
+// backend. If that backend is unreachable, we give up this long after the drain deadline.
 const formerWait = 5 * time.Minute
 
-// abandon gives up on unreachable backends that a deleted channel's log was moving away from, once formerWait has passed. Their events are
-// not delivered. It reports whether there were any such backends.
+// abandon lets a channel's deletion finish although part of its log is on an old backend that is unreachable. After formerWait it gives up
+// on that backend, whose events are then never delivered. It reports whether it gave up on any.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
 	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {
@@ -97,7 +97,8 @@ func (w *work) abandon(ctx context.Context) bool {
 // channel from the dispatchers' routing tables.
 func (w *work) drain(ctx context.Context) (bool, error) {
 	manage := w.c.Conditions()
-	// Check for senders before counting events. In the other order, a sender could publish and finish between the two checks.
+	// Look for senders first, and count events second. In the reverse order we could miss an event: a sender could publish it after the
+	// count, and finish before we look.
 	fed, err := w.fed(ctx)
 	if err != nil {
 		return false, err
@@ -156,7 +157,8 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if left > 0 {
 		w.event(warning, "RecordsDiscarded", "Removed before it was drained: %d events are dropped", left)
 	}
-	// Warn if the Broker still has events from before the deletion. Add a second, because DeletionTimestamp is rounded down.
+	// This deleted Trigger may miss events that its Broker accepted before the deletion and has not distributed yet, so warn. The extra
+	// second is because DeletionTimestamp is rounded down.
 	if broker.Records > 0 && broker.Oldest.Before(w.c.DeletionTimestamp.Add(time.Second)) {
 		w.event(warning, "EventsMissed", "Removed before channel %s had handed out all that came before: this Trigger may have missed some of it",
 			w.c.Spec.Trigger.Broker)
@@ -171,8 +173,8 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// deleteLog deletes a drained channel's log, and reports whether the log is gone. If events arrived after the last count,
-// draining resumes. Past the drain deadline, such events are instead dropped, or saved in a paused channel for an operator.
+// deleteLog deletes a drained channel's log, and reports whether the log is gone. New events may have arrived meanwhile. Before the drain
+// deadline, draining then resumes. After it, they are dropped, or saved in a paused channel for an operator.
 func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	ends, err := w.ending(ctx)
 	if err != nil {
@@ -213,8 +215,8 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	return false, w.save(ctx)
 }
 
-// isLate reports whether a deleted channel is past its drain deadline. There is no deadline if the channel's step was removed
-// from the end of a flow that still exists.
+// isLate reports whether a deleted channel has run out of time to drain. A channel that was deleted because its flow was shortened never
+// does.
 func (w *work) isLate(ctx context.Context) (bool, error) {
 	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
 		return isHeld(w.c), nil
@@ -253,8 +255,8 @@ func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 	return left, nil
 }
 
-// fed returns the key of another channel that still sends replies, dead letters or workflow events to this channel, or "" if none
-// does. The caller waits for that sender, so that a deleted flow drains from its first channel to its last.
+// fed returns the key of a channel that may still send events to this one, or "". Replies, dead letters and workflow events all count.
+// Waiting for such senders makes a deleted flow drain in order, from first channel to last.
 func (w *work) fed(ctx context.Context) (string, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.UnsafeDisableDeepCopy); err != nil {
@@ -286,7 +288,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// The senders here are Triggers or workflows, which can outlive this channel. Wait only while they have unacked events.
+	// These senders are Triggers or workflows, which may never be deleted. So wait only until they have no unacked events.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err
@@ -294,8 +296,8 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// brokerHas returns the backlog of a Trigger's Broker. A deleted Trigger must wait for that backlog, because an event that
-// matches several Triggers is stored only in the Broker's log.
+// brokerHas returns the backlog of this Trigger's Broker. A deleted Trigger must wait for it, because some of the Trigger's events may
+// still be there: an event that matches several Triggers is first stored only in the Broker's log.
 func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	t := w.c.Spec.Trigger
 	if t == nil {

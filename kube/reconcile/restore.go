@@ -16,16 +16,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// restoreWait is how long restored subscriptions wait for the backup's other flows, counted from the latest restore. Without the
-// wait, a Broker would drop a missing Trigger's events, and a nested flow could not return to its caller.
+// restoreWait is how long delivery waits for the rest of a backup to be restored, counted from the last restored subscription. Delivering
+// earlier would lose a missing Trigger's events, or leave a nested flow with no caller to return to.
 const restoreWait = 10 * time.Minute
 
 func owns(ps []v1alpha1.Position, group string) bool {
 	return slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.GroupName() == group })
 }
 
-// formerGroups returns the existing groups on the channel's log that no subscription owns, and their total record count. It
-// queries the backend only if the inventory lists such a group.
+// formerGroups returns the consumer groups that earlier subscriptions left on the channel's log, and their total record count. It finds
+// them in the inventory, so it asks the backend only if there are any.
 func (w *work) formerGroups(ctx context.Context) (all []inventory.Entry, records int64, _ error) {
 	for _, e := range w.settings.stock.get().all.Of(w.log()) {
 		if owns(w.stored.Status.Positions, e.Group) {
@@ -90,8 +90,8 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 	return nil
 }
 
-// restoreSettings copies two settings from the inventory back to a restored channel: its pause annotation, and the event filters
-// of earlier workflow definitions, which waiting runs still use.
+// restoreSettings gives a channel restored from a backup two things that its manifests lack. One is its pause annotation. The other is the
+// event filters of earlier workflow definitions, which waiting runs still use.
 func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	next := w.stored.DeepCopy()
 	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {
@@ -120,7 +120,8 @@ func (w *work) hasUnowned(l inventory.List) bool {
 	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !owns(w.c.Status.Positions, e.Group) })
 }
 
-// endRestore resumes restored subscriptions once the backup's other flows exist, and reports what is missing in the status.
+// endRestore starts delivery for subscriptions restored from a backup, once the backup's other flows are back too. Until then, a condition
+// says what they wait for.
 func (w *work) endRestore() {
 	is, manage, ps := w.settings.stock.get(), w.c.Conditions(), w.c.Status.Positions
 	restoring := slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.Restoring })
@@ -142,8 +143,8 @@ func (w *work) endRestore() {
 	_ = manage.ClearCondition(v1alpha1.ConditionRestored)
 }
 
-// leaveLog deletes a deleted channel's consumer groups, and reports whether they are gone. It keeps the log, which still holds
-// events for subscriptions that may be restored later.
+// leaveLog cleans up after a deleted channel whose log must stay, because it has events for subscriptions that may yet be restored. It
+// deletes only the channel's own consumer groups, and reports whether they are gone.
 func (w *work) leaveLog(ctx context.Context, drop func()) (bool, error) {
 	if drop != nil {
 		drop()

@@ -24,13 +24,13 @@ import (
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/waiting-<hash>   deleted once it is empty
 const (
-	// returnedLabel marks a channel that a rollback created for waiting events. The waitedFor annotation names their original channel.
+	// returnedLabel marks the temporary channel to which a rollback has moved undelivered events. The annotation waitedFor names the
+	// channel that they came from.
 	returnedLabel = watch.ReturnedLabel
 	waitedFor     = "sidestep.dev/waited-for"
 	// returnedReady limits the wait for a rollback channel's log to be created.
 	returnedReady = time.Minute
-	// returnedStays is the minimum lifetime of a rollback channel. A younger channel may be empty only because the rollback has
-	// not filled it yet.
+	// returnedStays is how long a channel that a rollback created is kept even if it is empty. The rollback may not have filled it yet.
 	returnedStays = olderReleaseStays
 )
 
@@ -40,7 +40,8 @@ type returned struct {
 	made map[string]*channel.Channel
 }
 
-// log implements channel.Rollback.Log. It returns a subscription's rollback channel, creating it if needed.
+// log implements channel.Rollback.Log. It returns the temporary channel to which a rollback moves a subscription's waiting events,
+// creating it if needed.
 func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*channel.Channel, error) {
 	key := fmt.Sprint(log, " ", uid, " ", answers)
 	if c := r.made[key]; c != nil {
@@ -65,7 +66,8 @@ func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*cha
 	return nil, nil // the subscription no longer exists
 }
 
-// returnedChannel builds the rollback channel for p's waiting events, or for its waiting replies if answers is true.
+// returnedChannel builds an ordinary channel from which an older release can deliver p's waiting events after a rollback. With answers
+// set, the channel is for p's replies that still have to be forwarded.
 func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key string, answers bool, retries int) *v1alpha1.SidestepChannel {
 	sum := sha256.Sum256([]byte(key))
 	sub := watch.Current(from, p).DeepCopy()
@@ -81,7 +83,7 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 		sub.Delivery.Format = &json // set it here, as the new channel has no Subscription to read the format from
 	}
 	if *sub.Delivery == (eventingduckv1.DeliverySpec{Format: sub.Delivery.Format}) {
-		// Set the retries explicitly. An older release defaults to one attempt, which these events have already used.
+		// Set the retries explicitly. The older release would by default allow only one attempt, and these events have had theirs.
 		n := int32(retries)
 		sub.Delivery.Retry = &n
 	}

@@ -40,8 +40,8 @@ const (
 //  3. It moves the events in side logs to new, ordinary channels, which any release can deliver; see returned.go.
 //  4. It writes the stored dead letters to Letters.
 type Rollback struct {
-	// System must be prepared but not started, because the controller runs in another process. Closing it also closes the
-	// backends that Run opens.
+	// System gives access to the installation. Prepare it but do not start it, because the real controller is running elsewhere. Closing
+	// it also closes the backends that Run opens.
 	System *System
 	// ClusterDomain and Dispatcher have the same meaning as in Reconciler.
 	ClusterDomain, Dispatcher string

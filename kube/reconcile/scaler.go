@@ -34,7 +34,8 @@ const (
 	byHandFor = time.Hour
 	// scaleOwner is the field manager under which the Scaler sets the replica count.
 	scaleOwner = "sidestep-controller"
-	// hpaOwner is the field manager of HorizontalPodAutoscalers. A count left by a deleted autoscaler is not treated as manual.
+	// hpaOwner is the field manager that HorizontalPodAutoscalers write as. It lets us tell a replica count left by a deleted autoscaler
+	// from one set by hand.
 	hpaOwner = "kube-controller-manager"
 )
 
@@ -228,8 +229,8 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
 	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
-		// No field manager owns the replica count, as after Helm 4's server-side apply without replicas. Detect manual scaling by
-		// comparing the count with the last known one.
+		// managedFields does not say who set the replica count, as happens after Helm 4 applies a Deployment without one. So assume manual
+		// scaling whenever the count differs from the last one we knew.
 		if s.number == *d.Spec.Replicas {
 			byHand = s.byHand
 		} else if s.number != 0 {

@@ -24,8 +24,8 @@ import (
 // These Secrets are shared by an installation's processes. The controller generates their contents, because a value in the
 // install manifest would be public.
 const (
-	// StoreSecret holds the clients' password under PasswordKey, the store's rotating certificate (see package ring), and the
-	// certificates that clients trust under TrustKey.
+	// StoreSecret is the built-in store's Secret. It has the clients' password (PasswordKey), the certificates that clients trust
+	// (TrustKey), and the store's own certificate, which package ring rotates.
 	StoreSecret = "sidestep-store"
 	PasswordKey = "password"
 	TrustKey    = store.TrustFile
@@ -141,8 +141,8 @@ func renewCertificate(s *corev1.Secret, hosts []string, now time.Time) (err erro
 	return err
 }
 
-// renewStore updates the store's Secret. It makes TLS mandatory once all pods support it, unless a rollback to an older release
-// has been announced.
+// renewStore updates the built-in store's Secret, and decides whether the store requires TLS. Older releases have no TLS, so it stays
+// optional while any of their pods run or a rollback is announced.
 func renewStore(s *corev1.Secret, hosts []string, now time.Time, u users, older bool) error {
 	fill(s, PasswordKey)
 	if err := renewCertificate(s, hosts, now); err != nil {

@@ -69,7 +69,8 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 	return r.watchSteps(m, c)
 }
 
-// changesData reports whether a ConfigMap's Data changed. It ignores BinaryData, whose inventory changes with each new channel.
+// changesData reports whether a ConfigMap's Data changed. BinaryData is ignored: it holds the list of consumer groups, which changes with
+// every new channel.
 func changesData(e event.UpdateEvent) bool {
 	return !maps.Equal(e.ObjectOld.(*corev1.ConfigMap).Data, e.ObjectNew.(*corev1.ConfigMap).Data)
 }

@@ -168,7 +168,7 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			// Use the spec's generation, because p.Subscriber lags behind it while a change to a Sequence is being applied.
+			// Take the generation from the spec. The copy in the status (p.Subscriber) is held back while a Sequence is being edited.
 			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation
 		case v1alpha1.Moving, v1alpha1.Leaving:
 			out.without = append(out.without, types.UID(p.GroupName()))
@@ -226,8 +226,8 @@ func (w *work) attend(ctx context.Context) {
 	}
 }
 
-// waits reports whether the channel is waiting for the dispatchers, for example to make a subscription ready or to delete a
-// group. The map holds the subscriber statuses to check, and defaults to the current ones.
+// waits reports whether the channel needs the dispatchers to catch up, for example before a subscription is ready or a group can be
+// deleted. If was is not nil, it is checked in place of status.subscribers.
 func (w *work) waits(was map[types.UID]eventingduckv1.SubscriberStatus) bool {
 	if was == nil {
 		was = make(map[types.UID]eventingduckv1.SubscriberStatus)
@@ -274,7 +274,8 @@ func (w *work) address(ctx context.Context, known bool) {
 	manage.MarkTrue(v1alpha1.ConditionAddressable)
 }
 
-// subscribers updates status.subscribers. If f is nil because no dispatcher has replied, ready subscribers stay ready.
+// subscribers updates status.subscribers from f, the result of polling the dispatchers. If there is no result yet (nil), ready subscribers
+// stay ready.
 func (w *work) subscribers(was map[types.UID]eventingduckv1.SubscriberStatus, f *finding) {
 	at := make(map[types.UID]*v1alpha1.Position, len(w.c.Status.Positions))
 	for i := range w.c.Status.Positions {

@@ -36,9 +36,9 @@ import (
 // stepPoll is the pause before a step's object is read again after a failure.
 const stepPoll = time.Second
 
-// steps copies the annotations of each subscriber's object into status.positions, because dispatchers have no permission to read
-// those objects. It reports whether any annotations changed. It returns an error only for a new subscription, which must not
-// receive events before the annotations are known.
+// steps copies each step's annotations into status.positions, and reports whether any changed. They come from objects that dispatchers may
+// not read. If a read fails, an existing subscription keeps its old copy. For a new one that is an error, because it must not get events
+// without its settings.
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -161,7 +161,7 @@ func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 	return m.Add(objects)
 }
 
-// referringTo returns a request for each channel with a subscriber that refers to o. It compares only names, not kinds.
+// referringTo returns a reconcile request for each channel whose subscriber.ref has o's name, whatever its kind.
 func (r *Reconciler) referringTo(ctx context.Context, o client.Object) (requests []ctrlreconcile.Request) {
 	var all v1alpha1.SidestepChannelList
 	if err := r.Client.List(ctx, &all, client.InNamespace(o.GetNamespace()), client.UnsafeDisableDeepCopy); err != nil {

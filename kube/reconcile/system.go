@@ -41,7 +41,8 @@ const (
 	openRetry = 5 * time.Second
 	// reportInterval is how often a persistent problem is reported again.
 	reportInterval = time.Minute
-	// unusedFor is how long a backend must be unused before it is closed. It is longer than a cache can lag.
+	// unusedFor is how long a backend must be unused before it is closed. The delay keeps a stale informer cache from making us close a
+	// backend that is in use.
 	unusedFor = time.Minute
 )
 
@@ -72,7 +73,8 @@ type System struct {
 	// Keys holds the keys that sign and verify payload claims.
 	Keys        *claimcheck.Keys
 	Dispatchers *Dispatchers
-	// Deployment names the dispatchers' Deployment. If it is empty, an upgrade does not close the rollback window early.
+	// Deployment names the dispatchers' Deployment, whose rollouts tell us that a rollback is over. If it is "", rollback mode always
+	// lasts its full hour.
 	Deployment string
 	// Roll is used if Dispatchers is nil.
 	//
@@ -124,7 +126,7 @@ func (s *System) Prepare() {
 	s.state, s.unused = new(clusterbackends.State), make(map[string]time.Time)
 }
 
-// Changed returns a Go channel that signals each change that concerns all SidestepChannels.
+// Changed returns a Go channel that fires when all SidestepChannels need to be reconciled again.
 func (s *System) Changed() <-chan event.TypedGenericEvent[*corev1.ConfigMap] { return s.changed }
 
 func (s *System) now() time.Time {
@@ -181,8 +183,8 @@ func (s *System) followConfig(ctx context.Context) {
 	}
 }
 
-// begin allows channels to be reconciled, once the state has been loaded. Reconciling earlier would make channels report a
-// missing backend after every leader change.
+// begin lets channel reconciliation start. Call it once sidestep-state is loaded. Before that, a new leader knows no backends, and every
+// channel would report its backend missing.
 func (s *System) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -237,8 +239,8 @@ func version(cm *corev1.ConfigMap) string {
 	return string(cm.UID) + "/" + cm.ResourceVersion
 }
 
-// resume loads the state in effect, unless it is already loaded. It then opens any of that state's backends and stores that are
-// not open.
+// resume loads the last applied configuration from sidestep-state, if that has not been done yet. It then opens any of its backends and
+// payload stores that are still closed.
 func (s *System) resume(ctx context.Context) error {
 	s.mu.Lock()
 	state := s.state
@@ -347,7 +349,7 @@ func (s *System) update(ctx context.Context, change func(*clusterbackends.State)
 	s.state = next
 	s.mu.Unlock()
 	if changed {
-		// Requeue all channels, because the ConfigMap update may have caused them to be reconciled before s.state was set.
+		// Writing the ConfigMap may have triggered reconciliations that still saw the old s.state. Requeue all channels.
 		s.poke()
 	}
 	return nil

@@ -46,8 +46,8 @@ func (w *work) template(ctx context.Context) {
 	}
 }
 
-// departs describes how the channel differs from its owner's template, as a condition's reason and message. The message is empty
-// if there is no difference. An owner that was never edited is read only once for all its channels.
+// departs compares the channel with the channelTemplate of its owner, such as a Sequence. It returns a reason and a message for a
+// condition, or an empty message if they match. The result for an owner that was never edited is cached for all its channels.
 func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reason, why string, err error) {
 	gv, err := schema.ParseGroupVersion(owner.APIVersion)
 	if err != nil || !strings.HasSuffix(gv.Group, "knative.dev") {
@@ -92,7 +92,8 @@ func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reaso
 // maxTemplates limits the size of Reconciler.templates. When that cache is full, it is cleared.
 const maxTemplates = 50_000
 
-// firstTemplate returns the cached warning about unknown fields in an unedited owner's template. read is false on a cache miss.
+// firstTemplate looks up the cached warning about unknown fields in the channelTemplate of a channel's owner, such as a Sequence. Only
+// owners that were never edited are cached. The boolean is false on a miss.
 func (w *work) firstTemplate(owner types.UID) (unknown string, read bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -29,20 +29,21 @@ func (a *authorized) answered() {
 	}
 }
 
-// maxBodyDelay limits how long a body is held back, because a proxy might not forward the server's 100 Continue.
+// maxBodyDelay limits how long we delay a request body while waiting for 100 Continue, which a proxy might never forward.
 const maxBodyDelay = 5 * time.Second
 
 type authorizedKey struct{}
 
-// authorizeTogether returns a context for n concurrent requests whose bodies are sent only once all are authorized.
+// authorizeTogether returns a context for n concurrent API requests. None of them sends its body until the API server has authorized all
+// n, so one request cannot revoke the permission for another.
 func authorizeTogether(ctx context.Context, n int) context.Context {
 	a := &authorized{all: make(chan struct{})}
 	a.left.Store(int32(n))
 	return context.WithValue(ctx, authorizedKey{}, a)
 }
 
-// HoldBodies configures c so that its clients can delay the bodies of several requests until all are authorized. Uninstall needs
-// such a client.
+// HoldBodies prepares c for Uninstall, which sends several requests that revoke each other's permissions. Clients made from c can delay
+// the request bodies until the API server has authorized them all.
 func HoldBodies(c *rest.Config) {
 	c.Wrap(func(next http.RoundTripper) http.RoundTripper { return bodyHolder{next} })
 }
@@ -63,7 +64,7 @@ func (h bodyHolder) RoundTrip(r *http.Request) (*http.Response, error) {
 	return h.next.RoundTrip(r)
 }
 
-// heldBody is a request body whose reads block until a channel is closed or maxBodyDelay passes.
+// heldBody delays a request body. Reads block until the Go channel below is closed, for at most maxBodyDelay.
 type heldBody struct {
 	io.ReadCloser
 	ctx   context.Context

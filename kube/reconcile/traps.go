@@ -20,9 +20,8 @@ import (
 // maxTraps is the maximum number of likely mistakes listed in a condition.
 const maxTraps = 4
 
-// traps sets a warning condition on the channel for likely configuration mistakes, such as a step without retries. It finds only
-// the mistakes that are visible in this one channel. Dispatchers log all mistakes, but flow authors rarely have access to those
-// logs.
+// traps warns about likely configuration mistakes, such as a step without retries. Dispatchers log these too, but flow authors can rarely
+// read those logs, so we set a condition. It covers only the mistakes that this one channel reveals.
 func (w *work) traps(ctx context.Context) {
 	var reason trap.Kind
 	var texts []string
@@ -58,7 +57,8 @@ func (w *work) traps(ctx context.Context) {
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))
 }
 
-// annotationsOf returns the name and annotations of the object that configures p's step, if the channel's namespace has such an object.
+// annotationsOf returns the name and annotations of the object that p's step calls, such as a Service. The name is "" if the channel's
+// namespace has no such object.
 func (w *work) annotationsOf(ctx context.Context, p *v1alpha1.Position) (object string, _ map[string]string) {
 	if s := p.Step; s != nil && s.Ref != nil {
 		return s.Ref.Kind + " " + s.Ref.Name, s.Annotations

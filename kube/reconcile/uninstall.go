@@ -19,16 +19,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. It keeps the controller running
-// during an uninstall, because nothing else would remove the channels' finalizers. The controller adds Uninstalling at runtime
-// and removes it before stopping for good, so that deletion is never blocked while no controller runs.
+// Uninstalling is a finalizer that keeps the controller running during an uninstall, since only the controller can remove the channels'
+// finalizers. It goes on the controller's own Deployment, ServiceAccount and roles. It is there only while a controller runs to remove it
+// again, so it cannot block deletion forever.
 const Uninstalling = "messaging.sidestep.dev/uninstall"
 
 const (
 	uninstallPoll    = 2 * time.Second
 	uninstallTimeout = 20 * time.Second
-	// uninstallOrder is how long the controller waits, once its Deployment is being deleted, to see whether the CRD is deleted
-	// too. Helm deletes them in that order.
+	// uninstallOrder is how long we wait for the CRD's deletion after our Deployment's has begun. Helm deletes the Deployment first, so
+	// only then can we tell whether this is an uninstall.
 	uninstallOrder = 10 * time.Second
 )
 
@@ -41,7 +41,7 @@ const (
 //	                                                         |
 //	                        finalizers removed <-------------+
 type Uninstall struct {
-	// Client reads from the API server. Its rest.Config must have been passed to HoldBodies.
+	// Client reads from the API server. Call HoldBodies on its rest.Config before creating it.
 	Client client.Client
 	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
@@ -54,8 +54,9 @@ type Uninstall struct {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (u *Uninstall) NeedLeaderElection() bool { return true }
 
-// own returns the controller's own objects, which get the Uninstalling finalizer. The finalizer is removed first from "leaves"
-// (objects that nothing depends on), then from the Deployment, and last from "rights" (objects that permit removing finalizers).
+// own returns the controller's own objects, which get the Uninstalling finalizer, in the order in which we release them. First come the
+// objects that nothing depends on (leaves), then the Deployment. The ServiceAccount and cluster RBAC (rights) go last, because we need
+// them to remove finalizers.
 func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unstructured.Unstructured, rights []*unstructured.Unstructured) {
 	rbac := schema.GroupVersion{Group: "rbac.authorization.k8s.io", Version: "v1"}
 	object := func(gvk schema.GroupVersionKind, namespace string) *unstructured.Unstructured {
@@ -129,9 +130,8 @@ func (u *Uninstall) check(ctx context.Context) error {
 	return u.letGo(ctx)
 }
 
-// end runs at shutdown, and removes the finalizers if no controller will run again. A foreground deletion, which Argo CD uses,
-// stops this process before its Deployment is gone. In that case the uninstall is finished here, during the termination grace
-// period.
+// end runs at shutdown, and removes our finalizers if no controller will run again. It may have to finish the uninstall first, within the
+// termination grace period. That is because a foreground deletion, as by Argo CD, stops the pod before its Deployment is gone.
 func (u *Uninstall) end(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, uninstallTimeout)
 	defer cancel()
@@ -160,8 +160,8 @@ func scaledToNone(deployment *unstructured.Unstructured) bool {
 	return err == nil && found && n == 0
 }
 
-// keep adds the Uninstalling finalizer to the controller's objects, and restores it after an upgrade has removed it. The
-// Deployment comes last, because u.check assumes that all objects have the finalizer if the Deployment does.
+// keep makes sure that the controller's objects have the Uninstalling finalizer, which an upgrade may remove. The Deployment gets it last,
+// because u.check looks only at the Deployment.
 func (u *Uninstall) keep(ctx context.Context) error {
 	leaves, deployment, rights := u.own()
 	for _, o := range append(append(leaves, rights...), deployment) {
@@ -184,8 +184,8 @@ func (u *Uninstall) keep(ctx context.Context) error {
 	return nil
 }
 
-// release removes the finalizer from all channels if their CRD is being deleted, and returns how many it released. The result
-// "alone" is true if the controller is being deleted but the CRD is not.
+// release lets an uninstall proceed, by removing our finalizer from all channels. It returns how many it released. If their CRD is not
+// being deleted, only the controller is going away: it then does nothing and returns alone=true.
 func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err error) {
 	crd := &unstructured.Unstructured{}
 	crd.SetGroupVersionKind(schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"})

@@ -26,7 +26,7 @@ import (
 // flow is lengthened again meanwhile, Knative must create a new channel with the same name as a draining one. To free the name,
 // the events move to a holding channel, and from there to the new channel.
 
-// lostPoll is the poll interval for a step that was cut from a flow and still has events once dispatch.drainOnDelete has elapsed.
+// lostPoll is how often we check on a step that was cut from its flow, once it has been draining for longer than dispatch.drainOnDelete.
 const lostPoll = 2 * time.Second
 
 // origin returns the name of the channel whose leftover events c holds. For an ordinary channel it returns c.Name.
@@ -43,7 +43,8 @@ type flowChannels struct {
 	deleted, held []*v1alpha1.SidestepChannel
 }
 
-// flow returns the other channels of w.c's Sequence or Parallel. If w.c holds another channel's events, that channel's flow is used.
+// flow returns the other channels of w.c's Sequence or Parallel. A channel that keeps a deleted channel's leftover events counts as part
+// of the deleted channel's flow.
 func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	of := remover.FlowOf(origin(w.c))
 	if of == (remover.Flow{}) {
@@ -95,7 +96,8 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 	return false, nil
 }
 
-// flowDrains reports whether the channel is part of a deleted flow that has events in its other channels, or in inner flows.
+// flowDrains reports whether the channel's flow is deleted but still has events elsewhere: in its other channels, or in nested flows that
+// it called.
 func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil || isHeld(w.c) {
@@ -108,18 +110,19 @@ func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	return n > 0, err
 }
 
-// flowIsHeld reports whether w.c belongs to a deleted flow whose leftover events have moved, or will move, to holding channels.
+// flowIsHeld reports whether w.c's flow was deleted with events left over. Those events are in temporary channels, or will be moved there.
 func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	if drains, err := w.flowDrains(ctx); err != nil || drains {
 		return drains, err
 	}
-	// No events were found, but they may just have moved to a new holding channel, so list the flow's channels again.
+	// The events may just have been moved to a new channel for leftovers, which the check above did not see. So list the flow's channels
+	// again.
 	f, err := w.flow(ctx)
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether the empty holding channel w.c must stay. It replaces one channel of a deleted flow, so it is needed for as long
-// as any channel of that flow has events.
+// isNeeded reports whether w.c must stay although it is empty. It stands in for one channel of a deleted flow, so events from the flow's
+// other channels may still have to pass through it.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {
@@ -148,8 +151,8 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 	return err == nil && part.Number >= len(parts), err
 }
 
-// saveRetained moves the events that step p keeps under spec.retain to the flow's first step, so that they survive p's deletion.
-// Dispatchers normally move them, but may not have finished if the flow was shortened and quickly lengthened again.
+// saveRetained rescues the events that step p keeps for replay (spec.retain) before p is deleted, by moving them to the flow's first step.
+// Dispatchers normally do this, but may run out of time if the flow is shortened and quickly lengthened again.
 func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
 	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
 	if w.c.Spec.Retain == "" || part.Number == 0 {
@@ -178,7 +181,8 @@ func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done boo
 	return err == nil, err
 }
 
-// firstPosition returns the channel and group of a flow's first step, branch or filter. If that was deleted, the channel is nil.
+// firstPosition returns the channel and consumer group of the first step in part's flow. In a Parallel, that is the first branch, or the
+// first filter if part is a filter. The channel is nil if it was deleted.
 func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alpha1.SidestepChannel, group string, _ error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
@@ -196,9 +200,8 @@ func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alph
 	return nil, "", nil
 }
 
-// adoptLost unpauses w.c, which holds the leftover events of a deleted step, if the flow has been recreated without that step.
-// Dispatchers then route the events to the remaining steps. It does nothing until the new flow is watch.EditMost old, so that
-// Knative has time to create all steps.
+// adoptLost handles a flow that was deleted and then recreated with fewer steps. If w.c keeps the events of a step that is gone, it
+// unpauses w.c, so that dispatchers route them to the remaining steps. It first gives Knative watch.EditMost to create all the steps.
 func (w *work) adoptLost(ctx context.Context) error {
 	if w.c.Annotations[adminapi.PausedAnnotation] == "" {
 		return nil
@@ -215,9 +218,9 @@ func (w *work) adoptLost(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// keepsDraining returns the drain state of p, a step that was removed from a flow. The result "growing" means that other steps
-// may still send events to p, because the removal is recent. stillLate means that p's drain deadline has passed. A step that was
-// cut from the end of an existing flow has no deadline, and so is never late.
+// keepsDraining applies two rules for draining p, a step that was removed from a flow. After a recent removal, other steps may still send
+// it events, so growing is true. A step cut from the end of a flow that still exists has no drain deadline, so stillLate is false. In
+// other cases stillLate equals late.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
 	name := nameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)

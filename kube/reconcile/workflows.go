@@ -13,8 +13,8 @@ import (
 
 var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
 
-// mayRunWorkflow returns an error for a new workflow channel while any dispatcher lacks workflow support. That dispatcher would
-// see a channel without subscriptions, and delete the events' payloads.
+// mayRunWorkflow returns an error if it is too early to create a workflow's channel. All dispatchers must be upgraded first, because an
+// old one would see a channel without subscriptions and delete its events' payloads.
 func (w *work) mayRunWorkflow() error {
 	if w.c.Spec.Workflow == nil {
 		return nil

@@ -26,8 +26,8 @@ type Ring struct {
 	Public func(key []byte) ([]byte, error)
 	// Usable returns an error if a key is invalid or has expired.
 	Usable func(key []byte, now time.Time) error
-	// Age is how long a key signs before its rotation begins. Overlap is the time needed for all processes to see a change, and
-	// for earlier signatures to be consumed.
+	// Age is how long a key signs before its rotation begins. Overlap is the pause between the stages of a rotation. It must let all
+	// processes see the change, and let older signatures go out of use.
 	Age, Overlap time.Duration
 }
 
@@ -70,8 +70,8 @@ func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	return true, nil
 }
 
-// begin installs a current key at once, without first giving verifiers time to learn it. It is used when the Secret has no usable current
-// key.
+// begin installs a key when the Secret has no usable current one. Unlike a normal rotation, it does not wait for verifiers to learn the
+// key first.
 func (r *Ring) begin(s *corev1.Secret, now time.Time) error {
 	key := s.Data[Next]
 	if len(key) == 0 || r.Usable(key, now) != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// These are the entries of the Secret whose keys sign records. SigningKeys holds all keys; see package signing. SigningKey holds
-// only the current one, for older dispatchers.
+// These name the entries of the Secret for signing records. SigningKeys has all signing keys; see package signing. SigningKey repeats the
+// current one, for older dispatchers.
 const (
 	SigningKey  = "key"
 	SigningKeys = signing.File
@@ -30,12 +30,13 @@ const Leaked = "sidestep.dev/leaked"
 // A leaked key is rotated in the same way, without waiting for Age. Links signed with it are then rejected. Records signed with
 // it are still accepted, because only the broker's clients can write records.
 type Signing struct {
-	// Age is how long a key is used for signing. Overlap is the time needed for all processes to see a change.
+	// Age is how long a key is used for signing before it is rotated. Overlap is how long we allow for all processes to see a change of
+	// keys.
 	Age, Overlap time.Duration
 	// Known is true if every process supports multiple keys. Keys are rotated only then.
 	Known bool
-	// Oldest returns the storage time of the oldest record in any log, or zero if there is none. It is called only if there is a
-	// former key. If Oldest is nil or fails, former keys are kept.
+	// Oldest returns when the oldest record in any log was stored, or zero if there is none. It is called only to decide whether a retired
+	// key can be deleted. If it is nil or fails, the key is kept.
 	Oldest func() (time.Time, error)
 	// Links is how long a signed link stays valid.
 	Links time.Duration

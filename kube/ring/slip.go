@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// Slips returns the Ring for the key that signs routing slips, the lists of steps that dispatchers send to sidecars. Old and new keys
-// overlap for longer than a kubelet takes to update a volume (two minutes) plus the lifetime of a slip (five minutes).
+// Slips returns the key rotation for routing slips, the signed lists of steps that dispatchers send to sidecars. The overlap of old and
+// new keys must cover a kubelet's volume update (two minutes) plus a slip's lifetime (five minutes).
 func Slips() *Ring {
 	return &Ring{
 		Make: func(time.Time) ([]byte, error) {

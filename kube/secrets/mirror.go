@@ -56,8 +56,8 @@ type folder struct {
 	keys   map[string][]byte
 }
 
-// Keep starts mirroring a Secret into the subdirectory given as "who", replacing any Secret that was mirrored there. It returns
-// the file path for each of the Secret's keys.
+// Keep writes a Secret's keys to files and keeps them up to date. It returns each key's path. The argument who names the subdirectory, and
+// any Secret that was there before is replaced.
 func (m *Mirror) Keep(ctx context.Context, who, secret string) (map[string]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

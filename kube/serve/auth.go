@@ -228,8 +228,8 @@ func (a *access) ready() *auth.Verifier {
 	return a.verifier
 }
 
-// once is a configmap.Watcher that delivers the current feature flags a single time. No updates are needed, because every request
-// passes the latest flags.
+// once is a stub configmap.Watcher that reports the feature flags a single time. Knative's code needs no updates from it, because we pass
+// the latest flags with every request.
 type once struct{ flags feature.Flags }
 
 func (o *once) Watch(name string, observers ...configmap.Observer) {

@@ -81,8 +81,8 @@ func mayWatch(ctx context.Context, api kubernetes.Interface, kinds ...authorizat
 	return true, nil
 }
 
-// watchPods runs a pods.Watcher, which leaves out Pods until this process has permission to read them. Pods are never watched if
-// Config.SlipKeyFile is empty.
+// watchPods runs a pods.Watcher. Watching Pods needs both Config.SlipKeyFile and RBAC permission. Without them, the Watcher ignores Pods.
+// It is restarted if the permission is granted later.
 func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watcher func() *pods.Watcher) error {
 	wanted := p.colocation.keyFile != ""
 	if wanted {
@@ -133,8 +133,8 @@ func (p *process) awaitPods(ctx context.Context, api kubernetes.Interface) {
 	}
 }
 
-// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed when a step starts or stops taking
-// payloads by reference, or running behind a proxy.
+// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed if either of two sets changes: the steps that take
+// payloads by reference, and the steps behind a proxy.
 func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher {
 	return &pods.Watcher{
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,

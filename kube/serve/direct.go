@@ -28,7 +28,7 @@ const (
 	settingPoll = time.Second
 	// servingPoll is how often to check whether Knative Serving is installed and this process may watch it.
 	servingPoll = time.Minute
-	// guardPoll is how often the API server is asked whether the ingress authorizes requests.
+	// guardPoll is how often we check whether Knative's ingress enforces authorization, which direct calls would bypass.
 	guardPoll = 10 * time.Second
 )
 
@@ -47,8 +47,8 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly calls run() whenever wanted() is true and Knative Serving can be watched, until ctx ends. run() should watch Serving's
-// objects, which direct calls and waking from zero both need, until its context ends or the watch fails.
+// callDirectly keeps a watch on Knative Serving running while it is wanted and possible, until ctx ends. Direct calls and waking from zero
+// both need that watch. The callback run performs it, and must block until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
 	told := ""
@@ -158,8 +158,8 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	return run(ctx)
 }
 
-// withAutoscalers calls the given function, telling it whether this process may watch Serving's autoscaler objects. If that
-// permission is granted later, the function's context is cancelled, so that the caller can start over.
+// withAutoscalers runs watch, telling it whether we may watch Knative's autoscaler objects. If we may not, it polls for that permission.
+// Once granted, it cancels watch, so that the caller can start over with autoscalers.
 func (p *process) withAutoscalers(ctx context.Context, api kubernetes.Interface, watch func(ctx context.Context, autoscalers bool) error) error {
 	if mayWatchAutoscalers(ctx, api) {
 		return watch(ctx, true)

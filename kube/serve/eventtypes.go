@@ -207,7 +207,8 @@ func (t *eventTypes) done(name types.NamespacedName, made []typeAndSource, full 
 	}
 }
 
-// makeFor creates one channel's EventTypes, up to maxEventTypes. It returns the types that need no retry.
+// makeFor creates one channel's EventTypes. It returns the types that need no retry, because they now exist or the channel has reached
+// maxEventTypes.
 func (t *eventTypes) makeFor(
 	ctx context.Context, c *v1alpha1.SidestepChannel, all []typeAndSource,
 ) (made []typeAndSource, full bool, err error) {

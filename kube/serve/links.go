@@ -28,8 +28,8 @@ func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	})
 }
 
-// admitLink returns the check for plain HTTP requests to late-answer links. While transport-encryption is "strict", the check
-// redirects these requests to HTTPS.
+// admitLink returns a check for callback URLs that are requested over plain HTTP. It redirects them to HTTPS while transport-encryption is
+// "strict".
 func (a *access) admitLink(dispatcher string) func() error {
 	return func() error {
 		if a.features().IsStrictTransportEncryption() {

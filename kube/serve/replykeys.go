@@ -13,9 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// followReplyKeys keeps keys in sync with the Secret of Knative's RequestReply. It blocks until the first read, because a Broker
-// would drop replies without the keys. If reading the Secret is forbidden, it logs a warning, and only RequestReply stops
-// working.
+// followReplyKeys keeps the given keys in sync with the Secret of Knative's RequestReply feature. Brokers drop that feature's replies
+// without the keys, so it blocks until the first read. If we may not read the Secret, it only logs a warning, since nothing else needs it.
 func (p *process) followReplyKeys(ctx context.Context, keys *filter.ReplyKeys) error {
 	informer := toolscache.NewSharedInformer(toolscache.NewListWatchFromClient(
 		p.kube.CoreV1().RESTClient(), "secrets", p.Namespace, fields.OneTermEqualSelector("metadata.name", filter.ReplyKeysSecret),

@@ -33,8 +33,8 @@ import (
 const (
 	// statePoll is how often the cached sidestep-state is checked for changes.
 	statePoll = 200 * time.Millisecond
-	// openRetry is the delay before trying again to open a backend or payload store. formerRetry is the delay for a previous
-	// payload store, which takes no new payloads.
+	// openRetry is the delay between attempts to open a backend or payload store. The longer formerRetry is for old payload stores, which
+	// get no new payloads.
 	openRetry   = 5 * time.Second
 	formerRetry = time.Minute
 )
@@ -100,9 +100,8 @@ func (s *resources) read(ctx context.Context) (*clusterbackends.State, string, e
 	return state, string(cm.UID) + cm.ResourceVersion, err
 }
 
-// open blocks until the state exists and the default backend is open. It also opens the payload store, but does not wait if the
-// store's server is down. Other backends are tried only once, so that one namespace's unavailable broker does not block other
-// namespaces.
+// open blocks until the controller has written sidestep-state and the default backend is open. It does not wait for a payload store whose
+// server is down. Nor does it wait for other backends, because one namespace's broker must not block the other namespaces.
 func (s *resources) open(ctx context.Context, keys *claimcheck.Keys, observer claimcheck.Observer) error {
 	for told := ""; ; {
 		err := s.tryOpen(ctx, keys, observer)
@@ -250,7 +249,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the channel.Claims through which the engine stores large payloads. The callback returns their links' base URL.
+// payloads returns the engine's access to the store for large payloads. The function at returns the base URL for links to those payloads.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }

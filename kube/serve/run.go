@@ -75,7 +75,7 @@ type Config struct {
 	KeyFile string
 	// Secrets is a directory on an in-memory file system. The Secrets that config-sidestep names are copied there.
 	Secrets string
-	// Spool is an existing directory for buffering large data between steps. If it is empty, the payload store is used instead.
+	// Spool is the path of an existing directory for buffering large data between steps. "" means to use the payload store instead.
 	Spool string
 	// SlipKeyFile holds the PEM key that signs routing slips, which tell a sidecar to run several steps inside its pod. If it is empty,
 	// steps that share a pod are called one by one.
@@ -281,8 +281,8 @@ func (p *process) serve(ctx context.Context) error {
 	return err
 }
 
-// begin waits until the table of channels has been loaded. A restarted container receives requests before Kubernetes marks it
-// unready, and without this wait it would respond that the channels do not exist.
+// begin waits until the channels have been loaded. A restarted container gets requests at once, because Kubernetes still thinks that it is
+// ready. Serving them now would wrongly report that their channels do not exist.
 func (p *process) begin(ctx context.Context) error {
 	toolscache.WaitForCacheSync(ctx.Done(), p.watcher.Synced)
 	return ctx.Err()
@@ -405,8 +405,8 @@ func (p *process) egress() egress.Config {
 	return c
 }
 
-// refuseLoopback returns an egress.Config.Refuse that blocks sending events to loopback addresses. This protects the dispatcher's
-// admin server, which trusts loopback callers as users of kubectl port-forward. The port of an HTTP proxy in the pod is allowed.
+// refuseLoopback returns an egress.Config.Refuse that blocks sending events to loopback addresses. Such a request could reach our admin
+// server, which would trust it as coming from kubectl port-forward. An HTTP proxy inside the pod stays allowed.
 func refuseLoopback(proxy func(*http.Request) (*url.URL, error)) func(to netip.AddrPort) error {
 	var proxies []string // ports of proxies in the pod
 	for _, scheme := range []string{"http", "https"} {

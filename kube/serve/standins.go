@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// setPods tells r where colocated steps run: in the given pods, and in stand-ins (Knative Services that run the steps of other Knative
-// Services). If the map is nil, it reuses the map from the previous call.
+// setPods tells r which steps share a pod. It combines the given pods with the stand-ins, which are Knative Services that run several
+// steps. Pass nil to keep the pods of the previous call.
 func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	c := &p.colocation
 	c.mu.Lock()
@@ -27,8 +27,8 @@ func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	return err
 }
 
-// standInsChanged passes the current stand-ins (see direct.StandIns) to the replica. It emits a Kubernetes warning event for each stand-in
-// that has become unusable, or is unusable for a new reason.
+// standInsChanged updates the replica's list of stand-ins, the Knative Services that run several steps in one pod. It emits a Kubernetes
+// warning event for each new reason why a stand-in cannot be used.
 func (p *process) standInsChanged(was, now *direct.StandIns) {
 	if err := p.setPods(p.replica, nil); err != nil {
 		p.Logger.Error("the stand-ins of Knative Services cannot be applied", "error", err)

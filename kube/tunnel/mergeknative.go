@@ -26,8 +26,8 @@ const (
 	claimsSize = "1Gi"
 )
 
-// sidecarSpec is the part of a stand-in's pod spec that adds the sidecar. --max-in-flight exceeds any containerConcurrency,
-// because Serving must limit the concurrency: it would not scale up if the sidecar refused events first.
+// sidecarSpec adds the sidecar to the pod of a merged Knative Service. Its --max-in-flight is above any containerConcurrency, so that
+// Knative's limit is reached first. Knative would not scale up for events that the sidecar refused.
 const sidecarSpec = `
 containers:
 - name: sidestep
@@ -178,8 +178,8 @@ func readyPath(p *corev1.Probe, port string) string {
 	return "/" + strings.TrimPrefix(p.HTTPGet.Path, "/")
 }
 
-// takesProbes reports whether to keep the steps' probes: they must differ from Knative Serving's default, and Serving must accept them. It
-// asks Serving with a dry run, because few users may read Serving's settings.
+// takesProbes reports whether the merged Service should keep the steps' probes. Default probes are not worth keeping, and Knative Serving
+// may reject custom ones. We find that out with a dry run, because few users may read Serving's settings.
 func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []corev1.Container) bool {
 	if !slices.ContainsFunc(steps, func(s corev1.Container) bool {
 		return s.LivenessProbe != nil || s.StartupProbe != nil || s.ReadinessProbe != nil && s.ReadinessProbe.TCPSocket == nil
@@ -198,7 +198,8 @@ func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []
 	return false
 }
 
-// sidecarImage returns the image that the controller puts into pods. It needs only the permissions for finding dispatchers.
+// sidecarImage returns the sidecar image that the controller injects. It reads that from the controller's pod, because the user can
+// already list pods to find dispatchers.
 func (c colocation) sidecarImage(ctx context.Context) (string, error) {
 	var list corev1.PodList
 	controllers := url.QueryEscape("app.kubernetes.io/name=sidestep,app.kubernetes.io/component=controller")

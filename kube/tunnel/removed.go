@@ -100,8 +100,8 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers returns an error if the replies of c's step would go to a deleted channel. That is not an error if one of the given channels
-// holds the deleted channel's leftover events, because the replies are then redirected there.
+// answers returns an error if the replies of c's step would have nowhere to go, because their channel is deleted. A channel in flow that
+// keeps the deleted channel's leftover events can take its place.
 func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
 	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)

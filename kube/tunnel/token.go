@@ -17,8 +17,8 @@ import (
 // tokenSeconds is the lifetime of a token created for one command. It is long enough for the longest request to a dispatcher.
 const tokenSeconds = 3600
 
-// token returns a token for the given ServiceAccount, or the user's own token if *account is empty. If the user has no token
-// either, it falls back to the ServiceAccount that the user last named in this namespace, and stores that name in *account.
+// token returns the token to authenticate with. It prefers the ServiceAccount in *account, and then the user's own token. Its last resort
+// is the ServiceAccount that the user last named in this namespace, whose name it stores in *account.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
 	own, err := tokenSentBy(ctx, c.config)
 	named := *account != ""

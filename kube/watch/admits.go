@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// admits reports whether c is certain to accept events from the given "namespace/serviceaccount". It returns false if a policy
-// depends on the event, which the ingress must then check.
+// admits reports whether c accepts every event from the given "namespace/serviceaccount". If that depends on the event, the result is
+// false, and the ingress must check each one.
 func admits(flags feature.Flags, rules map[string]rule, c *v1alpha1.SidestepChannel, from string) bool {
 	if !flags.IsOIDCAuthentication() {
 		return true

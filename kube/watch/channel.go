@@ -44,7 +44,8 @@ type Options struct {
 	Limits func(url string) Limits
 	// Shadow, if not nil, returns the service that gets a copy of a subscriber's events, or nil if there is none.
 	Shadow func(subscriber *egress.Target) *channel.Shadow
-	// ShortCircuit is the default for channels that do not set it. If it is channel.Unsaid, status.defaultShortCircuit applies.
+	// ShortCircuit is the default for channels without spec.shortCircuit. If it is unset (channel.Unsaid), each channel's
+	// status.defaultShortCircuit applies.
 	ShortCircuit channel.ShortCircuit
 	// MaxBacklog is the default for channels that do not set it. Zero means unlimited.
 	MaxBacklog int64
@@ -54,16 +55,16 @@ type Options struct {
 	Retry int
 	// Anonymous is true if OIDC is off, so that subscriptions have no identity and send no token.
 	Anonymous bool
-	// Admits reports whether c is certain to accept events from an identity. If not, replies are sent over HTTP so that the
-	// ingress can check them. A nil Admits accepts everything.
+	// Admits reports whether c accepts every event from an identity, so that replies to c need no policy check. Other replies go over
+	// HTTP, for the ingress to check. A nil Admits accepts everything.
 	Admits func(c *v1alpha1.SidestepChannel, from string) bool
-	// MayWait reports whether a Sequence may stay paused while Knative applies a change to it; see EditMost. If MayWait is nil,
-	// no Sequence is paused for a change.
+	// MayWait reports whether to keep an edited Sequence paused, waiting for Knative to finish the edit; see EditMost. If it is nil, edits
+	// cause no pause.
 	MayWait func(flow string) bool
 	// Filter compiles the filter of a Trigger's channel. If it is nil, filters are recompiled for every table.
 	Filter func(c *v1alpha1.SidestepChannel) (*filter.Filter, error)
 
-	// services holds the Service annotations that a Watcher collects. The functions above take precedence.
+	// services has step settings from Service annotations, as collected by a Watcher. Callbacks such as Limits and Shadow override them.
 	services services
 	// logger logs recovered panics. If it is nil, the default logger is used.
 	logger *slog.Logger
@@ -120,7 +121,8 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 
 type builder struct {
 	Options
-	// byHost and byKey index the channels that accept outside events. The channels of Triggers and removed subscriptions do not.
+	// byHost and byKey index the channels that events can be posted to. That leaves out Triggers' channels, and those that only keep a
+	// removed subscription's events.
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID maps a subscription's UID to its channel.
@@ -145,8 +147,8 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 }
 
-// older returns the channel that was created first, or b if a is nil. As an exception, an ordinary channel always wins over a
-// channel that only holds the leftover events of a removed subscription.
+// older picks the winner when two channels conflict. An ordinary channel beats one that only keeps a removed subscription's events.
+// Between equals, the older wins. The argument a may be nil.
 func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	if a != nil && isHeld(a) != isHeld(b) {
 		if isHeld(b) {
@@ -172,7 +174,7 @@ func isClosed(c *v1alpha1.SidestepChannel) bool {
 	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
 }
 
-// claim reports whether c owns a subscription. It returns true only once per UID, even if the status lists the UID twice.
+// claim keeps a subscription from entering the table twice. It returns true only the first time that the owning channel asks for a UID.
 func (b *builder) claim(c *v1alpha1.SidestepChannel, uid string) bool {
 	if b.byUID[uid] != c {
 		return false
@@ -185,8 +187,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
-	// Shared stops dispatchers from deleting payloads right after delivery. Take it from the status, because the controller may already
-	// have created a second consumer group that needs the payloads, but that this table does not list yet.
+	// Payloads may be deleted right after delivery only if no second consumer group needs them. Let the controller's status decide,
+	// because it may have created a group that this table does not list yet.
 	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed
 	if p := c.Status.Place; p != nil {
 		out.Partitions = p.Partitions

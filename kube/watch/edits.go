@@ -9,9 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// EditMost limits how long a changed Sequence is paused while Knative updates its Subscriptions. The pause normally ends when the
-// channels' statuses show the current generation of every Subscription. There is no limit if the list of steps changed, because a
-// half-applied change would make events skip a step.
+// EditMost is how long an edited Sequence stays paused at most, waiting for Knative to update all its Subscriptions. An edit that changes
+// the list of steps is awaited without limit, because events could skip a step while it is half applied.
 const EditMost = time.Minute
 
 // edited returns the Sequences that are being edited, keyed by namespace and the prefix of their channels' names.
@@ -38,8 +37,8 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 				edited[flow] = true
 				changesSteps[flow] = changesSteps[flow] || ChangesStep(&p.Subscriber, now)
 			}
-			// A new last step may appear before the other steps change, so an edit from [a, b] to [a, x, b] briefly looks like
-			// [a, b, b]. In that state two steps have the same reply address, so check for that.
+			// Two steps with the same reply address also mean a half-finished edit. Knative may add the new last step before updating the
+			// others, so that going from [a, b] to [a, x, b] briefly looks like [a, b, b].
 			if reply := [2]string{flow, now.ReplyURI.String()}; c.DeletionTimestamp.IsZero() {
 				if replies[reply] {
 					edited[flow], changesSteps[flow] = true, true
@@ -83,7 +82,7 @@ func (w *Watcher) mayWait(flow string) bool {
 	return !e.late
 }
 
-// endEdits stops tracking the Sequences whose change was found complete when the last table was built.
+// endEdits forgets the Sequence edits that are complete, which are those that the latest table build no longer had to wait for.
 func (w *Watcher) endEdits() {
 	for flow, e := range w.edits {
 		if !e.seen {

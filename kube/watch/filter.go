@@ -35,8 +35,8 @@ func spec(t *v1alpha1.TriggerOfChannel, keys *filter.ReplyKeys) filter.Spec {
 	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters, t.Workflow != ""), ReplyKeys: keys}
 }
 
-// specs converts Knative filters. If patterns is true, the values of "exact" filters are matched as patterns. Workflows need this
-// because Knative has no filter for patterns.
+// specs converts Knative filters to ours. Workflows filter by pattern, which Knative's filter type cannot express, so they store patterns
+// under "exact". Set patterns to read those values as patterns.
 func specs(all []eventingv1.SubscriptionsAPIFilter, patterns bool) []filter.Spec {
 	out := make([]filter.Spec, len(all))
 	for i := range all {
@@ -65,7 +65,8 @@ type compiled struct {
 	err        error
 }
 
-// keepFilters returns an Options.Filter that reuses the previous table's compiled filters, and the cache to pass in for the next table.
+// keepFilters avoids recompiling Triggers' filters for each table. It takes the previous table's cache, and returns an Options.Filter and
+// the cache for next time.
 func keepFilters(
 	was map[types.UID]compiled, keys *filter.ReplyKeys,
 ) (get func(*v1alpha1.SidestepChannel) (*filter.Filter, error), is map[types.UID]compiled) {

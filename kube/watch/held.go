@@ -14,11 +14,13 @@ import (
 //
 //	removed-1f (from greet-kn-sequence-0)  --reply to greet-kn-sequence-1-->  removed-a4 (from greet-kn-sequence-1)
 
-// heldPosition identifies a flow's subscription by name, which stays the same when the flow is recreated.
+// heldPosition identifies a subscription of a deleted flow. It uses the name, which unlike the UID stays the same if the flow is
+// recreated.
 type heldPosition struct{ namespace, subscription string }
 
-// replaceDeleted links up the channels that hold a deleted flow's leftover events, so that each step replies to the next step's
-// holding channel. built maps each holding channel to its table entry, which has one subscription.
+// replaceDeleted lets a deleted flow's leftover events finish the flow. Each step's events are in a temporary channel, so it points each
+// step's replies at the next step's temporary channel. The argument maps these channels to their table entries, each with one
+// subscription.
 func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
 	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
 	for c, out := range built {
@@ -42,8 +44,8 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// Redirect the reply to the next step's holding channel. The map is keyed by subscription name, but a channel name works too:
-		// after a flow's first channel, each channel has the same name as its subscription.
+		// The next step's channel is deleted, so reply to the channel that keeps its leftover events. We can look that up by channel name,
+		// because from the second step on, a channel and its subscription have the same name.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}

@@ -7,9 +7,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Each rate or concurrency limit is enforced by one dispatcher, which must run all steps and workflows that use the limit. Limits
-// used by the same workflow therefore form a group. The dispatcher that holds the Lease for the group's alphabetically first
-// limit enforces the whole group. If no workflow calls a Service, its limit is a group by itself.
+// One dispatcher enforces each rate or concurrency limit, so it must run everything that uses the limit. A workflow that uses two limits
+// therefore ties both to the same dispatcher. We group the limits that are tied together, and give each group to the holder of the Lease
+// for its alphabetically first limit.
 
 // limitGroups is a union-find structure over limit names. The root of a group is its alphabetically first name.
 type limitGroups map[string]string

@@ -32,8 +32,8 @@ func (w *Watcher) setPolicy(key string, object any) (news bool) {
 	return !known || r.filtered != old.filtered || !slices.Equal(r.from, old.from)
 }
 
-// permits reports whether c's policies allow every event from the given subject. As at the ingress, the first policy that names
-// the subject decides. If any policy is not loaded yet, the result is false, which leaves the check to the ingress.
+// permits reports whether c's EventPolicies allow every event from the subject. The first policy that names the subject decides, as at the
+// ingress. While a policy is not loaded, it plays safe and returns false, so that the ingress checks.
 func permits(rules map[string]rule, c *v1alpha1.SidestepChannel, subject string) bool {
 	applied := make([]rule, 0, len(c.Status.Policies))
 	for _, p := range c.Status.Policies {

@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// lacksGroup reports whether a channel expects a subscriber but has no consumer group yet, and so would lose any event it
-// accepted. This happens because Knative publishes a flow's address before its Subscriptions are ready. The result is false for a
-// channel that expects no subscriber: such a channel drops its events, as Knative's channels do.
+// lacksGroup reports whether a channel would lose an event accepted now, because its subscriber has no consumer group yet. Knative
+// publishes a flow's address before its Subscriptions are ready. A channel that expects no subscriber does not count: it is meant to drop
+// events, as in Knative.
 func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	for i := range c.Status.Positions {
 		if c.Status.Positions[i].Delivered() {
@@ -30,8 +30,8 @@ func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	return slices.ContainsFunc(c.Spec.Consumers(), func(s eventingduckv1.SubscriberSpec) bool { return CheckSubscriber(c, &s) == nil })
 }
 
-// branchesOf maps the key of each Parallel's first channel to the indexes of its branches. It finds the branches by their
-// channels, all of which Knative creates before it subscribes any filter.
+// branchesOf returns the branch indexes of each Parallel, keyed by its first channel. It looks at channels rather than Subscriptions,
+// because Knative creates all of a Parallel's channels first.
 func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	all := make(map[string][]int)
 	for _, c := range channels {
@@ -44,8 +44,8 @@ func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	return all
 }
 
-// lackingFilter returns the name of a filter Subscription that has no consumer group on c, a Parallel's first channel. That
-// filter's branch would miss any event accepted now. The result is "" if every filter has a group.
+// lackingFilter finds a Parallel's branch that would miss an event accepted now, because its filter has no consumer group yet. It returns
+// the name of the filter's Subscription, or "". The argument is the Parallel's first channel.
 func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
 	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {

@@ -161,7 +161,8 @@ func (all *services) host(namespace, name string) string {
 	return name + "." + namespace + ".svc." + cmp.Or(all.domain, defaultDomain)
 }
 
-// step converts an object's annotations to step settings. It expands a shadow's Service name to a host name.
+// step converts an object's annotations to step settings. A shadow (a second service, called for comparison) may be given as a Service
+// name, which is expanded to a host name.
 func (all *services) step(namespace, name string, a service) tables.Step {
 	if a.Shadow != "" && !strings.Contains(a.Shadow, "://") {
 		a.Shadow = all.host(namespace, a.Shadow)
@@ -180,7 +181,7 @@ func (all *services) at(address string) tables.Step {
 	return all.byHost[strings.ToLower(parseURL(address).Hostname())]
 }
 
-// stepOf returns step settings from the object that a subscriber's ref names. The error reports invalid annotations.
+// stepOf returns a step's settings from the annotations of the object in its subscriber.ref. The error reports invalid annotations.
 func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Step, error) {
 	a, err := readAnnotations(object.Annotations)
 	if in, name := sequence.ServiceAt(parseURL(object.URL).Hostname()); in != namespace || name != object.Ref.Name {

@@ -56,7 +56,8 @@ type Watcher struct {
 	Status  *dispatcherstatus.Handler
 	// Places, if not nil, is told which backends each log is on before a table is applied.
 	Places Places
-	// Options configures the tables. The four functions below, if set, override the fields of the same name for each table.
+	// Options configures the routing tables. The four optional functions below are for settings that can change: each is called for every
+	// table, and overrides the option of its name.
 	Options      Options
 	ShortCircuit func() channel.ShortCircuit
 	Retry        func() int
@@ -66,8 +67,8 @@ type Watcher struct {
 	ReplyKeys *filter.ReplyKeys
 	// Trust, if set, is called when the trust bundles may have changed.
 	Trust func()
-	// Leads reports whether this dispatcher is the only one to call a Service ("namespace/name") that has a rate or concurrency
-	// limit. A nil Leads counts as true.
+	// Leads reports whether this dispatcher is in charge of a Service ("namespace/name") that has a rate or concurrency limit. Only that
+	// one dispatcher calls the Service. If Leads is nil, it is in charge of all.
 	Leads  func(service string) bool
 	Logger *slog.Logger
 
@@ -281,8 +282,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place tells w.Places which backends each channel's log is on. If one of those backends is not open yet, a log that is already registered
-// keeps its previous backends. A log that is not registered yet has its channel removed from the given map.
+// place tells w.Places which backends store each channel's log. That fails while a backend is not open yet. An existing channel then stays
+// on its previous backends, and a new channel is deleted from known, to keep it out of the table.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// whole returns the complete spec of the subscriber s. That is s itself, except for a workflow's subscriber, from which Spec.Consumers
-// omits some fields.
+// whole returns the complete spec of the subscriber s. It is needed for workflows, whose subscriber appears in Spec.Consumers with some
+// fields left out.
 func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
 	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
 		return &w.Subscriber
@@ -23,8 +23,8 @@ func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *event
 	return s
 }
 
-// outlivesWorkflow reports whether c holds the leftover runs of a deleted workflow. It does not rely on annotations, which users
-// without write access to workflows can edit.
+// outlivesWorkflow reports whether c keeps the unfinished runs of a deleted workflow. It checks the spec, because annotations could be
+// forged by users who may not edit workflows.
 func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 	w := c.Spec.Workflow
 	return w != nil && (w.Subscriber.Name == nil || *w.Subscriber.Name != c.Name)
@@ -48,8 +48,8 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		if err != nil {
 			return nil, fmt.Errorf("target %s: %w", name, err)
 		}
-		// The target is a Sidestep channel that may not admit this workflow. Refuse the call instead of sending it over HTTP, where
-		// it would get no answer.
+		// The target is one of our channels, but its policy might reject this workflow. Make the call fail with a reason. Falling back to
+		// HTTP would not help, because the workflow would get no answer that way.
 		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" {
 			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
@@ -80,8 +80,8 @@ func keepsInput(c *v1alpha1.SidestepChannel) bool {
 	return c.Spec.Workflow != nil && workflow.KeepsInput(c.Spec.Workflow.Definition)
 }
 
-// wantsSignature reports whether events sent to c from the given namespace need a signature. They do if c is a webhook in another
-// namespace.
+// wantsSignature reports whether c demands a webhook signature from a sender in the given namespace. Senders in c's own namespace are
+// exempt.
 func wantsSignature(c *v1alpha1.SidestepChannel, namespace string) bool {
 	return c.Namespace != namespace && webhookOf(c) != nil
 }
@@ -103,8 +103,8 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	return all
 }
 
-// ownWorkflow checks whether c belongs to a Trigger that a workflow created for itself. If so it returns the workflow's channel,
-// and otherwise nil. Such a Trigger's events need no EventPolicy, because the workflow asked for them.
+// ownWorkflow returns the channel of the workflow for which the Trigger channel c was generated, or nil for any other channel. Such a
+// Trigger needs no EventPolicy, because the workflow itself asked for its events.
 func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {

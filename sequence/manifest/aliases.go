@@ -16,8 +16,8 @@ type aliases struct {
 	total int
 }
 
-// size returns how many values n expands to, counting a long string as several. If an alias contains itself or exceeds
-// maxAliased, size returns that alias and an error message instead.
+// size returns how many values n has once its YAML aliases are expanded. A long string counts as several. For a circular alias, or one
+// that exceeds maxAliased, it returns the alias and an error message.
 func (a *aliases) size(n *yaml.Node) (size int, wrong *yaml.Node, why string) {
 	if n.Kind == yaml.AliasNode {
 		size = a.sizes[n.Alias]

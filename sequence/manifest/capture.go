@@ -52,7 +52,8 @@ func clusterAddress(r *sequence.Ref, namespace string) string {
 	return "http://" + r.Name + "." + cmp.Or(r.Namespace, namespace) + ".svc.cluster.local"
 }
 
-// here returns the local address that the files declare for a cluster Service's URL. If they declare none, it returns u.
+// here redirects the URL of a cluster Service to the address that the files give that Service on this machine. Without such an address, it
+// returns u.
 func (ix *index) here(u *url.URL) *url.URL {
 	namespace, name := sequence.ServiceAt(u.Hostname())
 	at, err := url.Parse(ix.referents[objectKey{serviceKind, namespace, name}].address)

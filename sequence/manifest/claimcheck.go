@@ -62,7 +62,7 @@ func claimCheck(v value, c *ClaimCheck) {
 	if c.MaxEventBytes < c.Threshold {
 		v.problem("maxEventBytes is %d, less than the threshold of %d bytes", c.MaxEventBytes, c.Threshold)
 	}
-	// Reject a limit below the threshold, because an event small enough to be stored inline must also work in structured mode.
+	// Any event below the threshold must also be accepted as a structured-mode CloudEvent, so that limit cannot be lower.
 	if c.MaxStructuredBytes < c.Threshold {
 		v.problem("maxStructuredBytes is %d, less than the threshold of %d bytes", c.MaxStructuredBytes, c.Threshold)
 	}

@@ -53,16 +53,16 @@ type Config struct {
 	Tracing     Tracing
 }
 
-// History is the "history" section of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both
-// fields, zero means the default, and a negative value (written as 0 in the file) means "keep none".
+// History is the "history" section of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both fields, zero
+// means unset, so the default applies. An explicit 0 in the file is stored as a negative value, and means "keep none".
 type History struct {
 	MaxBytes int64
-	// Sample is the fraction of events without failures whose history is kept longer, at most 1.
+	// Sample is the fraction of successful events, up to 1, that are picked to stay in the history for longer.
 	Sample float64
 }
 
-// Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. With
-// the default, zero, a namespace's usage may not exceed the remaining free space. A negative value (written as 0 in the file)
+// Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero means
+// unset: a namespace may then grow until it uses as much as is still free. An explicit 0 in the file is stored as a negative value, and
 // means no limit.
 type Quotas struct {
 	Log, Payloads int64
@@ -82,20 +82,20 @@ type Dispatch struct {
 	ByteBudget int64
 	// DiskBudget limits the bytes of large data buffered on disk between steps. See channel.Tuning.
 	DiskBudget int64
-	// ShortCircuit is the default for channels that do not set it, or channel.Unsaid if no default is configured.
+	// ShortCircuit is the default for channels without spec.shortCircuit. The value channel.Unsaid means unset.
 	ShortCircuit channel.ShortCircuit
-	// Retry is the number of retries for steps without a delivery spec; see Retries. Zero means DefaultRetry, and a negative
-	// value (0 in the file) means no retries.
+	// Retry is the number of retries for steps without a delivery spec; see Retries. Zero means unset, so DefaultRetry applies. An
+	// explicit 0 in the file is stored as a negative value, and means no retries.
 	Retry int
-	// CheckpointAfter is how long a chain of steps may run before its progress is stored. Zero means the engine's default, and a
-	// negative value (0s in the file) stores the progress after every step.
+	// CheckpointAfter is how long consecutive steps may run before their progress is stored. Zero means unset, so the engine's default
+	// applies. An explicit 0s in the file becomes a negative value, and means after every step.
 	CheckpointAfter time.Duration
 	// Partitions is the default number of partitions for new channels. Zero means one.
 	Partitions int
 	// MaxBacklog is the default backlog limit: a channel rejects new events when its slowest subscription is this many events
 	// behind. Zero means no limit.
 	MaxBacklog int64
-	// NoAnswers turns off answers to callers for the channels that do not set spec.answers.
+	// NoAnswers means that by default, senders cannot wait for a flow's result. A channel can override this with spec.answers.
 	NoAnswers bool
 	// Routing is the load balancing policy among pods that run the same steps.
 	Routing balance.Policy
@@ -103,12 +103,12 @@ type Dispatch struct {
 	ByURL bool
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration
-	// WaitForStore delays a flow's steps until the event is stored. If it is false, steps may start while the event is being
-	// written, but only on the embedded store with "nats.sync: always".
+	// WaitForStore turns off an optimization: starting a flow's steps while their event is still being written. That optimization applies
+	// only to the embedded store with "nats.sync: always".
 	WaitForStore bool
 	// Direct bypasses the gateway, where possible, when calling steps that are Knative Services.
 	Direct bool
-	// PastGuards extends Direct to Services whose ingress authorizes requests, or might do so.
+	// PastGuards lets Direct bypass the gateway even if that may skip the gateway's authorization checks.
 	PastGuards bool
 	// NoWake keeps steps that have scaled to zero from being woken ahead of their events.
 	NoWake bool
@@ -393,8 +393,8 @@ func routing(v value) balance.Policy {
 	return p
 }
 
-// secret returns a decoder for the name of a Secret in Sidestep's own namespace. Outside a cluster there are no Secrets, so the
-// decoder reports a problem, and suggests using the settings named in "files" instead.
+// secret returns a decoder for a field that names a Secret in Sidestep's namespace. Outside a cluster the field is an error, whose message
+// suggests the file settings named in the second argument.
 func secret(to *string, files string) func(value) {
 	return func(v value) {
 		if !v.doc.load.secrets {
@@ -411,8 +411,7 @@ func unavailable(why string) func(value) {
 	return func(v value) { v.problem("%s", why) }
 }
 
-// embedded reads YAML within a string. Line numbers refer to the file if the string is a literal
-// block, and otherwise to the string.
+// embedded parses the string v as YAML. Problems get their exact line in the file only if the string is a literal block (|).
 func (v value) embedded(decode func(value)) {
 	text := v.word("text: put a | after the colon")
 	if !isString(v.node) {

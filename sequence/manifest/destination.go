@@ -63,8 +63,8 @@ func (d *document) reference(v value, local bool) reference {
 	return r
 }
 
-// destination reads a Destination, which is resolved once all objects are known. If the Destination is inlined in another object,
-// the argument "mixed" has the decoders for that object's other fields.
+// destination reads a Destination; its address is resolved later, once all objects are known. If v has other fields besides the
+// Destination's, pass their decoders in mixed.
 func (d *document) destination(v value, mixed fields) *sequence.Destination {
 	dest := &sequence.Destination{}
 	if d.load.places != nil {

@@ -170,8 +170,8 @@ func (d *document) pass(at value, format string, args ...any) {
 		&Problem{File: d.file, Line: at.line, Field: at.path, Message: fmt.Sprintf(format, args...)})
 }
 
-// foreign reports whether a kind is unrelated to eventing, such as a step's Deployment, and can be skipped. It returns false for
-// likely typos, and for kinds that a flow could depend on.
+// foreign reports whether objects of this kind can be skipped as unrelated to eventing, like a step's Deployment. We never skip a kind
+// that looks like a typo of one of ours, or that a flow could depend on.
 func foreign(apiVersion, kind string) bool {
 	group, _, named := strings.Cut(apiVersion, "/")
 	if !named {
@@ -181,7 +181,7 @@ func foreign(apiVersion, kind string) bool {
 	case "flows.knative.dev", "messaging.sidestep.dev", "sidestep.dev":
 		return false
 	case "messaging.knative.dev":
-		// Skip another project's channel, such as a KafkaChannel. Only a reference to it from a flow is an error.
+		// Ignore another project's channel, such as a KafkaChannel. It becomes an error only if a flow refers to it.
 		_, known := kinds()[kind]
 		return strings.HasSuffix(kind, sequence.ChannelKind) && !known && !oneEdit(kind, inMemoryKind)
 	case "eventing.knative.dev":

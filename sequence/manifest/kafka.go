@@ -21,7 +21,8 @@ type Kafka struct {
 	Partitions, ReplicationFactor int
 	// Retention is how long a record is kept, whether or not it was acked. Zero means forever.
 	Retention time.Duration
-	// Settled says whether to "remove" or "keep" records that all consumer groups have acked. "" means "remove" for new topics only.
+	// Settled says whether to "remove" or "keep" records that all consumer groups have acked. If it is "", new topics remove them, and
+	// existing topics are left as they are.
 	Settled string
 	// TopicTemplate is the template for topic names, or "" for the backend's default.
 	TopicTemplate string

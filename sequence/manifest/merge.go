@@ -44,7 +44,8 @@ type merging struct {
 	replaces   string              // a field that precedes the merge key and also occurs in a merged object
 }
 
-// take adds the fields of object that were not collected yet, and returns the values of its merge keys.
+// take collects the fields of a YAML object, except those that m already has. It returns the objects to merge next: the values of the "<<"
+// keys.
 func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 	m.seen[object] = true
 	known := len(m.pairs)

@@ -37,8 +37,8 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName returns the display name of a Subscription's step. It prefers the Trigger's name, then the name in the subscriber's ref, and
-// then the name of the Service at the given address. In the last case, sharesHost reports whether the name includes a URL path.
+// stepName returns a step's display name: that of its Trigger, its subscriber.ref, or the Service at its address, in that order. The
+// result sharesHost is true if the step was named by its address, and that has a path.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

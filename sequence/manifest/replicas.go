@@ -62,7 +62,8 @@ func (s *Set) Servers() (all []servers.Declared) {
 		if svc.apart || svc.byURL {
 			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
 		}
-		// Skip a single address if there are LocalPods: the address is either one of those pods, or a proxy in front of them.
+		// Treat the Service's addresses as its pods. But if it has LocalPods and just one address, that address adds nothing: it is one of
+		// those pods, or a proxy for them.
 		if d.Pods == nil || len(svc.more) > 0 {
 			for _, address := range append([]string{svc.address}, svc.more...) {
 				_, host, _ := strings.Cut(address, "://")

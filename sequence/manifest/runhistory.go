@@ -7,18 +7,19 @@ import (
 
 // RunHistory is the section run-history of config-sidestep, which configures the database of runs.
 type RunHistory struct {
-	// MaxBytes caps the database's size. Zero means the default, and a negative value (0 in the file) turns history off.
+	// MaxBytes caps the database's size. Zero means unset, so the default applies. An explicit 0 in the file is stored as a negative
+	// value, and turns history off.
 	MaxBytes int64
 	// Postgres takes the place of SQLite, if it has a URL.
 	Postgres Postgres
-	// Namespaces lists the namespaces whose runs are recorded in this database although they have their own backend. By default,
-	// the runs of such namespaces are not recorded.
+	// Namespaces opts namespaces in to run history. Only a namespace with its own backend needs this, because by default its runs are not
+	// recorded.
 	Namespaces []string
 }
 
 // Postgres holds the settings for connecting to PostgreSQL.
 type Postgres struct {
-	// URL must not contain the password, which is read from PasswordFile, or from Secret on a cluster.
+	// URL must not contain the password. That comes from PasswordFile or, on a cluster, from the Kubernetes Secret named in Secret.
 	URL, PasswordFile, Secret string
 }
 

@@ -33,7 +33,8 @@ type Set struct {
 	stepsAt map[string]Problem
 	// misplaced has the warnings about Sidestep annotations on objects that do not support them.
 	misplaced Problems
-	// captured makes a step without a local address use its cluster address. See LoadCapture and ParseWorkflow.
+	// captured allows steps that the files give no address. They keep the address that they have on a cluster. See LoadCapture and
+	// ParseWorkflow.
 	captured bool
 }
 
@@ -41,7 +42,8 @@ type Set struct {
 type service struct {
 	address string
 	broken  bool
-	// "more" holds the addresses after the first. external is set for an externalName. byURL forbids calling a pod directly.
+	// A Service with several addresses has the rest in "more". The flag "external" marks an externalName, and byURL forbids calling its
+	// pods directly.
 	more            []string
 	external, byURL bool
 	// knative is set for a Knative Service, which also implies a v1 Service of the same name.

@@ -55,9 +55,8 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations warns about steps that call an annotated Service by uri, because the annotations apply only through a ref. It skips a
-// uri whose path differs from the paths of all refs to that Service. Such a uri is probably an unrelated step, since local steps often
-// share a port.
+// missedAnnotations warns about a step that calls a Service by uri, and so misses its annotations, which apply only through a ref. Local
+// steps often share a port, so a uri with another path than the Service's refs is taken for an unrelated step.
 func (s *Set) missedAnnotations() (all Problems) {
 	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {

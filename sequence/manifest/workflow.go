@@ -145,7 +145,7 @@ func checkLabel(v value, name string) {
 	labelName().check(v, name)
 }
 
-// placeIn converts a position within a workflow to a value at which problems can be reported.
+// placeIn translates a position in a workflow definition to a position in the YAML file, for reporting problems.
 func (d *document) placeIn(root value, p workflow.Place) value {
 	return value{doc: d, path: p.Field, line: p.Line + root.offset}
 }

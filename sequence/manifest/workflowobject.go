@@ -95,7 +95,7 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
 	l.env = o.Env
-	// The flag "captured" allows references to undeclared objects. It is needed because the objects are on the cluster, not in files.
+	// Allow references to undeclared objects (the "captured" flag), because here those objects are on the cluster and not in files.
 	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem)
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})
@@ -130,7 +130,8 @@ func (w *Workflow) OtherVersions(deployed func(name string) string) (all Problem
 	return all
 }
 
-// ProblemAt returns why as a Problem at the source position of the destination d, or of the Broker's name if d is nil.
+// ProblemAt attaches a source position to an error: the place where the workflow names the destination d. If d is nil, it uses the place
+// where the workflow names its Broker.
 func (w *Workflow) ProblemAt(d *sequence.Destination, why error) *Problem {
 	p := w.brokerAt
 	if d != nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/ncruces/go-sqlite3/driver"
 )
 
-// pragmas configures each connection. synchronous is FULL because history entries are deleted from their queue once committed.
-// secure_delete makes "sidestep forget" really erase rows. wal_autocheckpoint is high so that a frequently changed page is rarely
-// copied to the database file.
+// pragmas configures each connection. We need synchronous=FULL because a history entry leaves its queue once committed, so a lost commit
+// cannot be redone. With secure_delete, "sidestep forget" really erases rows. A high wal_autocheckpoint saves copying busy pages to the
+// database file again and again.
 const pragmas = `
 PRAGMA busy_timeout = 5000;
 PRAGMA journal_mode = WAL;

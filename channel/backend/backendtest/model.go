@@ -238,8 +238,8 @@ func (m *model) settle(s *modelMember) {
 	}
 }
 
-// unsettle makes the model tolerate redelivery of the records acked on conn, which is about to be killed. The kill may lose even
-// the acks of a closed subscription, because Close does not wait for the broker.
+// unsettle tells the model that records acked on conn may be redelivered, because conn is about to be killed. This includes closed
+// subscriptions, since Close does not wait for acks to reach the broker.
 func (m *model) unsettle(conn backend.Backend) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

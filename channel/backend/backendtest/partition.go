@@ -70,6 +70,6 @@ func (p *partition) Subscribe(ctx context.Context, log, group string, o backend.
 	return s, err
 }
 
-// withoutTerm hides the Leader interface. The tests of Leader expect a stable leader, but a backend may move a partition to
-// another member at any time to balance the load.
+// withoutTerm hides a subscription's Leader interface, to skip the leader tests for partitions. Those tests need a stable leader, but load
+// balancing may move a partition at any time.
 type withoutTerm struct{ backend.Rester }

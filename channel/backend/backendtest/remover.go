@@ -26,7 +26,7 @@ func (f *fixture) remover() backend.Remover {
 	b, ok := f.sideKeeper().(backend.Remover)
 	if ok {
 		_, err := b.DeleteIf(f.ctx(), newName(), func([]string) (bool, error) { return false, errors.ErrUnsupported })
-		// A real Remover never runs the callback for a missing log. If the callback ran, b wraps a backend that lacks DeleteIf.
+		// Detect a wrapper whose inner backend lacks DeleteIf. Only such a wrapper runs the callback for a log that does not exist.
 		ok = !errors.Is(err, errors.ErrUnsupported)
 	}
 	if !ok {
@@ -35,8 +35,8 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf calls b.DeleteIf, and checks that it returns wantGone. When DeleteIf asks whether the log is drained, the test runs
-// meanwhile(), and then answers with the argument "drained".
+// deleteIf calls b.DeleteIf with a callback that runs meanwhile() and returns the given "drained" value. It checks that the result is
+// wantGone.
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {

@@ -33,7 +33,8 @@ func (f *fixture) rest(s backend.Rester) <-chan struct{} {
 	return woken
 }
 
-// mustRest returns a channel that is closed when s calls back from Rest. It skips the test if Rest returns false, which is legal.
+// mustRest calls s.Rest, and returns a channel that the wake-up callback closes. A backend may decline to register the callback; the test
+// is then skipped.
 func (f *fixture) mustRest(s backend.Rester) <-chan struct{} {
 	f.Helper()
 	woken := f.rest(s)

@@ -167,8 +167,8 @@ func restartKeepsAcks(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// restartKeepsOldest checks Lag.Oldest after a broker restart. The time must not move forward, or the payloads of unacked records could be
-// deleted. It may move backward, because the restart may lose acks.
+// restartKeepsOldest checks that a broker restart does not advance Lag.Oldest, the time of the oldest unacked record. Payload cleanup
+// relies on that time, and would delete data that is still needed. An earlier time is fine: a restart may lose acks.
 func restartKeepsOldest(f *fixture) {
 	f.needRestart()
 	b := f.connect()

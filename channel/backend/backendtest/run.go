@@ -13,7 +13,7 @@ type property struct {
 	run  func(*fixture)
 }
 
-// together lists the properties that can share a broker, because they do not restart it.
+// together lists the tests that can share a broker, because they do not restart it.
 func together() []property {
 	return slices.Concat(
 		byteProperties, dedupProperties, publishProperties, groupProperties, settleProperties,

@@ -36,7 +36,7 @@ func sealRefuses(f *fixture) {
 	f.ack(sub, first)
 	f.ack(sub, f.receive(sub))
 	f.wantLag(b, log, "g", 0)
-	// Creating a group must work on a sealed log, because that happens when a move between backends is resumed.
+	// A sealed (read-only) log must still accept new groups. Resuming a channel's migration to another backend depends on that.
 	f.ensureGroups(b, log, "later")
 	f.wantLag(b, log, "later", 0)
 	f.must("DeleteLog", b.DeleteLog(f.ctx(), log))
@@ -45,7 +45,7 @@ func sealRefuses(f *fixture) {
 	f.publish(other, log, "not sealed any more")
 }
 
-// sealAmidPublishing checks that the results of Publish match the stored records while the log is being sealed.
+// sealAmidPublishing seals a log during concurrent publishes. Accepted records must be stored, and rejected ones must not.
 func sealAmidPublishing(f *fixture) {
 	const publishers, limit = 8, 200
 	b := f.connect()

@@ -306,7 +306,8 @@ func lagNamesTheOldest(f *fixture) {
 		if len(left) > 0 {
 			want = stored[idOf(left[0])].Truncate(time.Millisecond)
 		}
-		// Retry while Oldest is too early: a cluster counts an ack at once, but updates Oldest only after replicating it.
+		// Lag.Oldest may still point to the record just acked, so retry. A cluster updates the count at once, but Oldest only after
+		// replicating the ack.
 		f.eventually("the oldest record", func() error {
 			got := f.wantLag(other, log, "g1", int64(len(left))).Oldest.Truncate(time.Millisecond)
 			if got.Before(want) && !got.IsZero() {

@@ -139,8 +139,8 @@ func sideLogBeforeGroup(f *fixture) {
 	}
 }
 
-// sideLogWithoutGroup checks that a side log works even if its creator dies before EnsureGroup. Nobody else calls EnsureGroup
-// either, because the other processes see that the log already exists.
+// sideLogWithoutGroup checks that a side log works if its creator dies before creating the consumer group. Other processes see that the
+// log exists, and so skip EnsureGroup too.
 func sideLogWithoutGroup(f *fixture) {
 	b, other := f.sideKeeper(), f.sideKeeper()
 	name := backend.SideLog(f.log(b, false, "g"), "g", "retry")
@@ -152,8 +152,8 @@ func sideLogWithoutGroup(f *fixture) {
 	}
 }
 
-// sideLogOrder checks that an ordered side log keeps one order across all keys. A reader that receives its own record can then be
-// sure that it has received all earlier ones.
+// sideLogOrder checks that an ordered side log delivers in publish order, even across keys. A process can then publish a marker, and knows
+// that it has caught up when the marker arrives.
 func sideLogOrder(f *fixture) {
 	b := f.sideKeeper()
 	name := backend.SideLog(f.log(b, true, "g"), "g", "retry"+backend.OrderedSuffix)

@@ -113,7 +113,7 @@ func (b *Backend) call(ctx context.Context, op Op, log, group string, do, again 
 	return f.apply(c, do, again)
 }
 
-// apply calls do() zero, one or two times, depending on the fault. The second call goes to again() instead, unless that is nil.
+// apply runs the operation do() with this fault injected. If again() is set, a Duplicate fault uses it for the second call.
 func (f Fault) apply(c Call, do, again func() error) error {
 	switch f.Do {
 	case Fail:

@@ -57,14 +57,14 @@ const (
 	Pass Action = iota
 	// Fail does nothing and reports Fault.Err.
 	Fail
-	// LoseConfirmation performs the call, but returns Fault.Err if it succeeds. For Receive, the record is withheld from the
-	// caller and stays unacked until the subscription is closed.
+	// LoseConfirmation simulates a lost response: the call succeeds, but returns Fault.Err. A record that Receive loses this way stays
+	// unacked until the subscription closes.
 	LoseConfirmation
-	// Drop skips the call and reports success, with zero results. For Receive, it withholds one record and waits for the next.
-	// For Subscribe, it acts like Fail.
+	// Drop pretends that the call succeeded, and returns zero values. A dropped Receive skips one record and waits for the next. A dropped
+	// Subscribe fails.
 	Drop
-	// Duplicate performs the call twice. For Publish, the second copy has no Dedup, so that the broker keeps it. For Receive, the
-	// next call returns the record again, marked as redelivered. For Subscribe, it acts like Pass.
+	// Duplicate performs the call twice. Publish stores a second copy, bypassing deduplication. Receive returns the same record again on
+	// the next call, marked as redelivered. Subscribe is unaffected.
 	Duplicate
 )
 

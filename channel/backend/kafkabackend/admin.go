@@ -141,8 +141,8 @@ func (b *Backend) makeLog(ctx context.Context, e *logEntry) (*logEntry, error) {
 		return nil, err
 	}
 	if e.Made {
-		// Another process has created the topic, so wait until our broker knows about it. If the topic stays unknown, create it
-		// again below. Creating an existing topic is harmless.
+		// The catalog says that another process created the topic, but our broker may not know it yet. Wait for it to appear. If it does
+		// not, create it again, which is harmless.
 		if !b.topicGone(ctx, e) {
 			return e, b.check(ctx)
 		}
@@ -207,8 +207,8 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and groups of a log that the catalog marks as deleted, even if another process began the
-// deletion and died. It does not mark the log again, because a second mark would also delete a newer log of the same name.
+// finishDeletion deletes the topics and consumer groups of a log that the catalog already lists as deleted, perhaps by a process that then
+// died. It writes no new deletion record, which could hit a newer log of the same name.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -279,8 +279,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	// A new group starts at the end of the log. But the group that owns a side log must get all of that log's records, so leave its start
-	// offsets nil, which means "from the beginning".
+	// A new group normally starts at the end of the log. A side log's own group must not miss any record, so it starts at the beginning
+	// (nil).
 	var starts []int64
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {
@@ -290,9 +290,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup looks up a log and one of its groups in the up-to-date catalog. If the log is a side log and its owning group is
-// missing, findGroup creates that group: the side log's creator may have died before adding the group, and other processes may
-// have published since.
+// findGroup looks up a log and one of its consumer groups in the up-to-date catalog. It also repairs a side log whose creator died before
+// adding the consumer group. Such a log may already hold records from other processes, so findGroup adds the group.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
 	if l != nil && !l.Made && l.ownGroup() == name { // a side log counts as missing until a Publish has created its topic
@@ -311,7 +310,7 @@ func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *
 // starts is nil.
 func (b *Backend) claimGroup(ctx context.Context, l *logEntry, name string, starts []int64) error {
 	ours := &groupEntry{Incarnation: l.Incarnation, Group: name, ID: b.newGroupID(string(l.Name), name), Starts: starts, By: b.id}
-	// The catalog entry is enough to create the group: until offsets are committed to Kafka, reading begins at its Starts.
+	// No Kafka consumer group needs to be created yet. Until the first commit, readers take their start offsets from the catalog entry.
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookupGroup(l.Incarnation, name)
 		return taken

@@ -39,8 +39,8 @@ type assigner struct {
 	dirty, committing bool
 	committed         chan struct{} // closed when the commit in flight ends
 	waiters           []chan error  // notified once all acks received so far are committed
-	// Other processes send us their acks through the fleet (coordination) topic. acksRead is the offset of the last such message that we
-	// have read. confirmed is the offset up to which we have told the senders that their acks are committed.
+	// These are offsets in the coordination topic, through which other processes send us their acks. We have read their acks up to
+	// acksRead, and have reported them as committed up to "confirmed".
 	acksRead, confirmed int64
 	last                time.Time // time of the last commit
 
@@ -127,8 +127,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// Apply the acks that arrived during startup first, and only then the other processes' lists of unacked records. A list may name a
-	// record that has been acked since, and we would otherwise wait forever for a second ack.
+	// Apply the acks from startup before the other processes' lists of unacked records. A list may be older than an ack. In the opposite
+	// order, we would wait forever for that record to be acked again.
 	for _, p := range a.early {
 		a.settle(p)
 	}
@@ -329,7 +329,7 @@ func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 	}
 }
 
-// confirm tells the other processes that their acks are committed. upto is the offset of the last ack message that this covers.
+// confirm tells the other processes that their acks are committed. This covers their ack messages up to the given offset.
 func (a *assigner) confirm(upto int64) {
 	if upto > a.confirmed && a.stage == active {
 		a.confirmed = upto

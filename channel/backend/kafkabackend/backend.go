@@ -260,9 +260,8 @@ func (b *Backend) endGroups(ids []string, why error) {
 	}
 }
 
-// goneAfter is how long a topic must stay unknown before it counts as deleted, because a starting or lagging broker may not know all
-// topics yet. If our catalog topic is unknown too, the broker is not ready, and the wait starts over. After the wait, every broker must
-// confirm that the topic is unknown.
+// goneAfter is how long Kafka must report a topic as unknown before we ask all brokers to confirm that it was deleted. A starting or
+// lagging broker may not know all topics yet. The wait restarts if the broker does not even know our catalog topic.
 const goneAfter = 3 * time.Second
 
 // locate returns the broker that leads a partition, retrying indefinitely. It gives up and returns nil if over() is true, the
@@ -298,8 +297,8 @@ func (b *Backend) topicGone(ctx context.Context, l *logEntry) bool {
 	return b.locate(transport.Partition{Topic: l.Topic, Index: 0}, over) == nil && ctx.Err() == nil && b.life.Err() == nil
 }
 
-// confirmNotFound returns err, after double-checking an ErrNotFound. If the log's topic still exists, a broker was only lagging,
-// and the result is ErrUnavailable instead. Callers would take ErrNotFound to mean that no record is left.
+// confirmNotFound turns a false ErrNotFound from a lagging broker into ErrUnavailable, by checking whether the topic exists. This matters
+// because callers take ErrNotFound to mean that the log's records are gone. Other errors are returned unchanged.
 func (b *Backend) confirmNotFound(ctx context.Context, l *logEntry, err error) error {
 	if !errors.Is(err, backend.ErrNotFound) {
 		return err

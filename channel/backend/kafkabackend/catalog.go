@@ -42,13 +42,13 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once the catalog topic has lost its last records. Kafka then reuses their offsets, and the offset at which a log
-	// was created (logEntry.Birth) may be higher than the topic's end offset.
+	// truncated is set once Kafka has lost the newest records of the catalog topic. Offsets that we saved earlier, such as logEntry.Birth,
+	// may then lie beyond the topic's end.
 	truncated bool
 	makers    makers
 }
 
-// claims holds the competing catalog entries for one log or group name, keyed by their IDs.
+// claims holds the catalog entries for one log or group name. There can be several, because processes may race to create the name.
 type claims[E entry] struct {
 	live    map[string]E
 	deleted int64 // offset of the last deletion, or -1
@@ -82,8 +82,8 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
 	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence is a unique ID while DeleteIf blocks writes to the log, and "" otherwise. StaysSealed means that the log is also sealed
-	// permanently, and so must keep rejecting writes when that block ends.
+	// Fence identifies the DeleteIf call that is temporarily blocking writes to the log, or is "". StaysSealed keeps writes blocked after
+	// that call, for a log that is also permanently sealed.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
 	// Reopened is when Fence was last cleared.
@@ -216,7 +216,8 @@ func (k *catalog) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// alive returns the IDs of the existing groups that a catalog record with the given key could delete.
+// alive returns the IDs of the consumer groups that could disappear when a catalog record is applied. The arguments are the record's
+// parsed key.
 func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -322,7 +323,7 @@ func (k *catalog) applyGroup(offset int64, incarnation, name, id string, w *tran
 	}
 }
 
-// applyDeletion handles a catalog record that deletes a log or group. It removes the older entries from c, and returns them.
+// applyDeletion handles a catalog record that deletes a log or group. It removes and returns the entries created before that record.
 func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (ended []E) {
 	if w.Null {
 		c.marker = nil

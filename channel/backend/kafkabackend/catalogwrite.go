@@ -52,8 +52,8 @@ func (k *catalog) write(ctx context.Context, key []byte, value any) error {
 	return k.append(ctx, &catalogWrite{keys: [][]byte{key}, value: b})
 }
 
-// claim stores a value in the catalog, and reports whether it did. It skips the write if taken() reports, at the last moment, that another
-// entry got there first. This saves many writes when processes start together and all create the same logs.
+// claim writes a catalog entry, and reports whether it did. Just before writing, it calls taken(), and skips the write if a competing
+// entry exists. This saves many writes when processes start together and create the same logs.
 func (k *catalog) claim(ctx context.Context, key []byte, value any, taken func() bool) (written bool, err error) {
 	b, err := json.Marshal(value)
 	if err != nil {

@@ -199,8 +199,8 @@ func (c *cursor) outOfRange(p transport.Partition) {
 	}
 	if err == nil {
 		c.expire(start[0])
-		// We are past the end, so the broker lost records, as in an unclean election. Start over: new records may reuse the lost
-		// offsets.
+		// Our offset is beyond the partition's end, so Kafka lost records, for example in an unclean election. Reread from the start,
+		// because new records may reuse the lost offsets.
 		if c.next > end[0] {
 			g.b.config.Logger.Warn("kafka: the broker lost records; reading from the first one",
 				"topic", c.reader.Topic, "partition", c.reader.Index, "position", c.next, "end", end[0])
@@ -271,7 +271,7 @@ func (c *cursor) add(w *transport.Record, redelivered bool) {
 	c.assigner.buffered += e.size
 }
 
-// settleGap marks the offsets in [from, to), which hold no deliverable record, as acked.
+// settleGap marks the offsets in [from, to) as acked. They hold nothing to deliver, so no consumer would ever ack them.
 func (c *cursor) settleGap(from, to int64) {
 	for o := from; o < to; o++ {
 		if c.tracker.set(o, settled) {

@@ -164,7 +164,7 @@ func (r *grantReader) outOfRange() {
 	})
 }
 
-// expire gives up on the awaited records below the given offset, which the broker has deleted. It acks them and reports them as lost.
+// expire stops waiting for records before the given offset, because Kafka has deleted them. It reports them as lost, and acks them.
 func (r *grantReader) expire(before int64) {
 	for len(r.waiting) > 0 && r.waiting[0] < before {
 		p := recordID{r.reader.Index, r.waiting[0]}

@@ -67,8 +67,8 @@ func (g *localGroup) enroll(m *member) error {
 	return nil
 }
 
-// act performs the actions that g.role has asked for, and then enters or exits the group if necessary. The caller must hold peers.mu and
-// g.mu.
+// act carries out the decisions of the leadership state machine (g.role), then joins or leaves the group if needed. The caller must hold
+// peers.mu and g.mu.
 func (g *localGroup) act(do duties) {
 	ps := g.b.peers
 	if do&doRetire != 0 {
@@ -114,8 +114,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	// We lead the group, but have no subscription. Stay only if acks are queued for an assigner that is still starting. Once the assigner
-	// has started, it commits its acks even if we leave the group.
+	// A leader without subscriptions stays only to avoid losing acks that arrived while its assigner was starting. An assigner that has
+	// started commits its acks even after we leave.
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
@@ -129,7 +129,7 @@ func (g *localGroup) removeIfIdle() {
 	}
 }
 
-// review enters or exits the group after a local state change. The caller must hold peers.mu.
+// review joins or leaves the consumer group, depending on whether this process still needs it. The caller must hold peers.mu.
 func (g *localGroup) review() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -143,7 +143,8 @@ func (g *localGroup) declared() (member, mayLead bool) {
 	return g.role.declared()
 }
 
-// countBeat counts one of our heartbeats, and returns the peers whose msgHello is overdue. The caller must hold peers.mu.
+// countBeat is called on each of our heartbeats. It returns the peers that are overdue in reporting their unacked records. The caller must
+// hold peers.mu.
 func (g *localGroup) countBeat() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -171,8 +172,8 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	// Unblock the goroutine that waits for us to exit the group. Skip that if our exit message is already queued, because the message's
-	// sender will signal the same channel.
+	// Unblock the goroutine that is waiting to leave the group. If our exit message is already queued, the code that sends it will do the
+	// unblocking.
 	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}
@@ -202,7 +203,7 @@ func (g *localGroup) retire() {
 	a := g.assigner
 	g.assigner, g.grants = nil, nil
 	if a.stage == expecting || a.stage == loading {
-		// The assigner never became active, so pass the acks that it collected on to the next leader.
+		// This process lost the leadership before it finished taking over. Forward the acks received so far to the next leader.
 		if len(a.early) > 0 {
 			g.acks = map[uint64]map[int32][]int64{0: byPartition(a.early)}
 		}
@@ -343,8 +344,8 @@ func (g *localGroup) flush() {
 	g.confirm = 0
 }
 
-// flushAcks sends the queued acks to the group's leader. Call it before sending the leader anything else. Otherwise a report of
-// our unacked records could omit a record whose ack the leader has not seen yet. The caller must hold peers.mu and g.mu.
+// flushAcks sends the queued acks to the group's leader. Call it before sending any other message: the leader must see a record's ack
+// before that record disappears from our reports of unacked records. The caller must hold peers.mu and g.mu.
 func (g *localGroup) flushAcks() {
 	for id, offsets := range g.acks {
 		g.sendAck(unconfirmed{member: id, offsets: offsets})
@@ -373,7 +374,7 @@ func (g *localGroup) repeatAcks() {
 	}
 }
 
-// keepAcks moves the unconfirmed acks to the local assigner when this process becomes the leader.
+// keepAcks is called when this process becomes the group's leader. It takes over our own acks that the previous leader never confirmed.
 func (g *localGroup) keepAcks() {
 	for _, u := range g.unconfirmed {
 		g.assigner.early = appendRecordIDs(g.assigner.early, u.offsets)

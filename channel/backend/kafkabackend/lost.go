@@ -104,8 +104,7 @@ func (k *catalog) isLost(name string) bool {
 	return k.lost[name]
 }
 
-// unlessLost calls the given function and returns its error. It returns ErrLost instead if the log is marked as lost before or
-// after the call.
+// unlessLost runs an operation on a log, but returns ErrLost if Kafka has lost the log. It checks both before and after the operation.
 func (k *catalog) unlessLost(name string, do func() error) error {
 	if k.isLost(name) {
 		return lostLog(name)
@@ -117,7 +116,7 @@ func (k *catalog) unlessLost(name string, do func() error) error {
 	return err
 }
 
-// found removes the recreated log e from k.lost. It does nothing if e has meanwhile vanished from the catalog again.
+// found clears a log's "lost" flag after the log was recreated. If Kafka has already lost the new log too, the flag stays.
 func (k *catalog) found(e *logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

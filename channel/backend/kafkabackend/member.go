@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It returns false while delivery is suspended because this process's heartbeats are overdue (see
-// holdsLease). Nothing would call wake() when they resume, so the caller has to block in Receive, which does notice that.
+// Rest implements backend.Rester. Delivery pauses while this process's heartbeats are overdue, and nothing calls wake() when that pause
+// ends. So during the pause, Rest returns false, which makes the caller block in Receive instead.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()

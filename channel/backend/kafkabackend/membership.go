@@ -80,12 +80,13 @@ const (
 	beatsPerAckWait = 5
 	// maxMissedBeats is how long a peer may stay silent before we expel it, counted in our own heartbeats.
 	maxMissedBeats = beatsPerAckWait + 1
-	// maxOwedBeats is how many of our own heartbeats we wait for a live peer's msgAnnounce or msgHello, before we expel the peer.
+	// maxOwedBeats is how long a live peer may take to report its groups or its unacked records, before we expel it. The unit is our
+	// heartbeats.
 	maxOwedBeats = 3 * maxMissedBeats
 	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower message is ignored: it
 	// may be a delayed duplicate, which would bring back a peer that has left since.
 	maxJoinAge = 2
-	// expelAnyway is a value of message.Upto that expels a peer even if it has sent messages recently.
+	// expelAnyway, used as message.Upto, forces a peer's removal. Normally a peer is spared if it has sent a message after offset Upto.
 	expelAnyway = math.MaxInt64
 )
 
@@ -96,7 +97,7 @@ func newMembership(to membershipListener, ackWait time.Duration, log *slog.Logge
 	}
 }
 
-// skip jumps to the given offset. The content of the skipped messages is unknown, so this process has to join again.
+// skip jumps past coordination messages that Kafka deleted before we read them. Our peer list may now be wrong, so this process rejoins.
 func (r *membership) skip(to int64) {
 	r.applied, r.first, r.incomplete = to-1, to, true
 	for _, p := range r.peers {
@@ -107,8 +108,8 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// Our own join message may have been skipped, so act as if expelled, which makes us rejoin under a new ID. The old ID stays
-	// in r.peers until its expulsion is read.
+	// We may have skipped our own join message, so rejoin under a new ID. The old ID stays in the peer list until we read the message that
+	// removes it.
 	r.admitted = false
 	r.to.expelled()
 }
@@ -148,8 +149,8 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 }
 
-// expulsions applies only the expel messages in e, whose sender is no longer a peer. They cannot be ignored: a process that is still
-// joining does not know that the sender was removed, and applies them. All processes must reach the same state.
+// expulsions handles messages from a peer that was already removed. Only its requests to expel others still count. A joining process does
+// not know of the removal and obeys those requests, so all processes must, or their peer lists would differ.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -158,7 +159,8 @@ func (r *membership) expulsions(e *envelope) {
 	}
 }
 
-// expel removes m.Peer. It spares a peer that sent a message after offset m.Upto, because that peer is alive.
+// expel handles a request to remove a silent peer. The request is ignored if that peer has since shown life, by sending a message after
+// offset m.Upto.
 func (r *membership) expel(m *message) {
 	last := r.first - 1 // we began reading at r.first, so assume that the peer sent a message just before
 	if p := r.peers[m.Peer]; p != nil {
@@ -175,10 +177,9 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. It also removes peers that have long been silent. The new peer reads only recent messages and so does not know them,
-// and all processes must agree on the list of peers.
-//
-// Until we have read our own join message, join removes no peers: we cannot yet tell a real join from a late duplicate.
+// join adds a peer, and removes peers that have long been silent. All processes must agree on the peer list, and the newcomer cannot know
+// the silent peers, because it reads only recent messages. While this process is itself still joining, it removes nobody: it cannot yet
+// tell a real join from a late duplicate.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
 		r.add(id, instance)
@@ -194,7 +195,8 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// This is our own join message. The peer list is now complete: we began reading far enough back to hear from every live peer.
+		// We have read back our own join message, so we now know all live peers. We started far enough back in the topic to see a message
+		// from each.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {
@@ -281,7 +283,7 @@ func (r *membership) countMissedBeats() {
 	}
 }
 
-// admitIfComplete completes our joining once all known peers have announced their groups.
+// admitIfComplete marks this process as fully joined once every peer has said which consumer groups it is in.
 func (r *membership) admitIfComplete() {
 	if r.admitted || r.peers[r.me] == nil {
 		return

@@ -26,9 +26,8 @@ func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*tran
 	})
 }
 
-// commitPositions commits a group's offsets. Only the process that leads the group may call it. Kafka does not enforce that,
-// because we never join its consumer group. A commit by a former leader can cause redeliveries but no loss, because it covers
-// only acked records.
+// commitPositions commits a group's offsets. Only the group's leader may call it, but Kafka cannot enforce that, because we do not use its
+// group membership. A late commit by a former leader loses nothing, since it covers only acked records. At worst it causes redeliveries.
 func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntry, at map[int32]position) error {
 	t := offsetcommit.RequestTopic{Name: l.Topic}
 	for i, p := range at {

@@ -45,9 +45,9 @@ type otherGroup struct {
 	kind        string // its protocol type
 }
 
-// limitByOtherGroups protects the records that other programs have not read yet. The given map holds the offset up to which each partition
-// is to be deleted. Each offset is lowered to the slowest group's position, or removed if a position is unknown. The results are the
-// topics where an unknown position or an abandoned share group blocks deletion, and the first such reason.
+// limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. It lowers each partition's
+// deletion offset in the map to the slowest group's position. If a position is unknown, it removes the partition from the map. It returns
+// the topics blocked by an unknown position or an abandoned share group, and the first cause.
 func (b *Backend) limitByOtherGroups(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	unsure = make(map[string]bool)
 	others, err := b.otherGroups(ctx)
@@ -80,7 +80,8 @@ func (b *Backend) otherGroups(ctx context.Context) (all []otherGroup, err error)
 	for _, at := range b.cluster.Brokers() {
 		answer, err := at.Call(ctx, &listgroups.Request{})
 		if err != nil {
-			// Fail instead of skipping this broker: it may hold the only copy of a group's offsets, even if it has left the cluster.
+			// Skipping this broker could hide a consumer group that still needs records. Even a broker that has left the cluster may hold
+			// the only copy of a group's offsets.
 			return nil, fmt.Errorf("look for the groups of others (if that broker is gone for good, restart this process): %w", err)
 		}
 		l, _ := answer.(*listgroups.Response)
@@ -244,7 +245,8 @@ func (g *otherGroup) describeNewer(ctx context.Context) ([]byte, error) {
 	description, err := g.coordinator.DescribeGroup(ctx, describeRequests[g.kind], g.id)
 	switch {
 	case errors.Is(err, transport.ErrNoSuchRequest), errors.Is(err, kafka.GroupIdNotFound):
-		// The group was just deleted. A broker that lacks this request has only classic groups, and the group was not among those.
+		// Both errors mean that the group was just deleted. A broker too old for this request has only classic groups, and the classic
+		// lookup already found nothing.
 		return nil, nil
 	case errors.Is(err, kafka.TopicAuthorizationFailed):
 		return nil, errTopicsHidden

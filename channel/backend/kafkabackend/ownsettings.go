@@ -56,8 +56,8 @@ func (k *catalog) hasOwn(incarnation string) bool {
 	return has
 }
 
-// Adjusted reports whether a log already has l's Replicas and Retention; if not, EnsureLog would change them. It uses the local
-// copy of the catalog and does not wait for a broker.
+// Adjusted returns false if EnsureLog(l) would change an existing log's replicas or retention. It reads only the cached catalog, so it
+// never waits for a broker.
 func (b *Backend) Adjusted(l backend.Log) bool {
 	_, found := b.catalog.lookup(l.Name)
 	return !found || b.adjusted(l)
@@ -92,8 +92,8 @@ func (b *Backend) replicasOf(log string) int {
 	return cmp.Or(b.catalog.ownOf(log).Replicas, b.config.Replicas)
 }
 
-// rulesOf returns the required settings of a log's topic. A per-log retention is enforced exactly, not just as a minimum, because
-// the user asked for it.
+// rulesOf returns the settings that a log's topic must have. The default retention is only a minimum, but a retention that the user set
+// for this log must match exactly.
 func (b *Backend) rulesOf(log string) []rule {
 	own := b.catalog.ownOf(log).Retention
 	if own == 0 {

@@ -41,7 +41,7 @@ func partitionGroupID(first string, partition int) string {
 	return first + "-" + strconv.Itoa(partition) + "-" + newID()
 }
 
-// parsePartitionGroupID is the inverse of partitionGroupID. partition is 0 for any other group ID.
+// parsePartitionGroupID splits an ID made by partitionGroupID. For an ID without a partition number, it returns partition 0.
 func parsePartitionGroupID(g string) (first string, partition int) {
 	first, rest, _ := strings.Cut(g, "-")
 	number, _, _ := strings.Cut(rest, "-")
@@ -49,8 +49,8 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 	return first, partition
 }
 
-// remoteShare divides a subscriber's window (its limit of unacked records) if another process leads the partition. Handing records to
-// another process is costly: it takes messages that every process must read, on top of serving its own partitions.
+// remoteShare is the factor by which a consumer's limit of unacked records shrinks if another process leads the partition. Passing records
+// between processes is costly, because every process must read the coordination messages.
 const remoteShare = 16
 
 // remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.
@@ -61,7 +61,7 @@ func remoteWindow(g string, window int) int {
 	return window
 }
 
-// leaderByTurn picks a partition's leader round-robin. members maps each process to whether it may lead.
+// leaderByTurn picks the process that leads a partition, round-robin. Only processes whose map value is true are eligible.
 func leaderByTurn(members map[string]bool, first string, partition int) string {
 	var able []string
 	for id, mayLead := range members {

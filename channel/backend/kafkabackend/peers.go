@@ -43,7 +43,8 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	// leaseEnd is the time until which no peer can expel this process, in nanoseconds since the variable epoch. See holdsLease.
+	// leaseEnd is the earliest time at which other processes could declare this one dead. It counts nanoseconds since the package variable
+	// "epoch".
 	leaseEnd atomic.Int64
 }
 
@@ -137,8 +138,8 @@ func (ps *peers) joinAndRead() {
 	}
 }
 
-// whereToBegin returns the offset at which to start reading the peers' messages, which lies 3*AckWait before the last message. It
-// also returns the last message's timestamp.
+// whereToBegin returns the offset at which to start reading the coordination topic, and the time of the topic's last message. It goes back
+// 3*AckWait, far enough to hear from every live peer.
 func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	ctx, cancel := context.WithTimeout(ps.b.life, ps.b.config.RequestTimeout)
 	defer cancel()
@@ -185,8 +186,8 @@ func (ps *peers) heartbeat() {
 // epoch is the monotonic reference time for peers.leaseEnd.
 var epoch = time.Now()
 
-// holdsLease reports whether this process can be sure that it has not been expelled. Only then
-// may it deliver records and commit.
+// holdsLease reports whether our last heartbeat is so recent that no peer can have declared us dead. Only then may this process deliver
+// records and commit offsets.
 func (ps *peers) holdsLease() bool { return int64(time.Since(epoch)) < ps.leaseEnd.Load() }
 
 // leaseRenewed returns a channel that is closed when the lease is renewed next.
@@ -213,8 +214,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease extends leaseEnd when this process reads back its own record, numbered seq. The other peers see that record as a
-// sign of life, so they will not expel this process until at least AckWait after the record was sent.
+// renewLease extends the time in which other processes cannot declare this one dead. It is called when we read our own message, numbered
+// seq, back from Kafka. The others count that message as a heartbeat, valid for at least AckWait after it was sent.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))
@@ -256,8 +257,8 @@ func (ps *peers) heard(from string, m *message) {
 	}
 }
 
-// ownBeatRead implements membershipListener. It expels peers that take too long to report their unacked records (msgHello) after
-// this process became a group's leader. The time is counted in our own heartbeats.
+// ownBeatRead implements membershipListener, and runs on each of our heartbeats. As a group's new leader, we cannot start until all peers
+// have reported their unacked records. So it expels peers whose report is overdue.
 func (ps *peers) ownBeatRead() {
 	debtors := make(map[string]string)
 	for id, g := range ps.groups {

@@ -25,8 +25,8 @@ const (
 	positionTag = "s1"
 	// metadataBytes is a broker's default limit on a commit's metadata (offset.metadata.max.bytes).
 	metadataBytes = 4096
-	// spanLimit is how many offsets delivery may run ahead of the oldest unacked record, so that a bitmap of the acks fits in
-	// metadataBytes.
+	// spanLimit is how many offsets delivery may run ahead of the oldest unacked record. The acks in that range are committed as a bitmap,
+	// which must fit in metadataBytes.
 	spanLimit = (metadataBytes-2)/4*3*8 - 64
 )
 

@@ -53,8 +53,8 @@ func (b *Backend) restoreCatalog(ctx context.Context) error {
 	return nil
 }
 
-// rewrite writes a log's catalog entries again, including its groups, settings and saved positions. It skips any entry whose log
-// or group has changed meanwhile.
+// rewrite restores a log's lost catalog entries from memory, including its groups, settings and saved offsets. It does not overwrite newer
+// changes.
 func (k *catalog) rewrite(ctx context.Context, e *logEntry, lostBefore int64) error {
 	put := func(key []byte, value any, changed func() bool) error {
 		_, err := k.claim(ctx, key, value, changed)

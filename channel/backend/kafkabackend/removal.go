@@ -40,8 +40,8 @@ const segmentBytes = 64 << 20
 // remover periodically deletes the records that all groups have acked.
 type remover struct {
 	b *Backend
-	// ends holds the partitions' end offsets from the previous pass. Newer records are not deleted, because a group that has just
-	// started may not have committed a position yet.
+	// ends holds each partition's end offset as of the previous cleanup. Later records are kept: a new consumer group may need them, but
+	// may not have committed an offset yet.
 	ends   map[transport.Partition]int64
 	logged map[string]bool // errors that were logged already
 }
@@ -150,7 +150,8 @@ func highestRanked(peers []string, of string) (first string) {
 // span is the range of offsets that a partition has.
 type span struct{ start, end int64 }
 
-// removable returns each partition's candidates for deletion: the offsets that already existed in the remover's previous pass.
+// removable returns the offset range to consider for deletion in each partition. It leaves out records written since the previous cleanup,
+// which a new group may still need.
 func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transport.Partition]span, error) {
 	var all []transport.Partition
 	for _, l := range logs {

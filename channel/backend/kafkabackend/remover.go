@@ -14,23 +14,22 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// DeleteIf blocks publishing to a log and its side logs while it checks that they are drained. This temporary seal is called a
-// fence, and its ID is stored in their catalog entries. It also covers side logs created later, because the catalog is read in
-// order.
-//
-// Lifting a fence first changes the fence's ID, which stops the DeleteIf that set the fence from deleting the log. The main log's
-// entry is unsealed last, so that the next EnsureLog repeats an interrupted lift.
+// While DeleteIf checks that a log is empty, it blocks writes to the log and its side logs, including side logs created meanwhile. This
+// block is called a fence, and its ID is stored in the logs' catalog entries. Lifting a fence first changes that ID, which aborts the
+// DeleteIf. The main log is unblocked last, so that the next EnsureLog notices an interrupted lift and repeats it.
 
 var _ backend.Remover = (*Backend)(nil)
 
 const (
 	// refusalLimit is how long DeleteIf waits for the brokers to start rejecting a log's records.
 	refusalLimit = 10 * time.Second
-	// catalogLag is how long DeleteIf gives publishers to read that a log is sealed, if the brokers cannot enforce the seal.
+	// catalogLag is how long publishers get to see in the catalog that they must stop writing to a log. DeleteIf waits this long if it
+	// cannot make Kafka reject the writes.
 	catalogLag = 2 * time.Second
 	// reopenLag is how long brokers may keep rejecting records after a log is unsealed.
 	reopenLag = time.Minute
-	// liftLimit is the timeout for unsealing a log that DeleteIf did not delete. The caller's context does not apply to that.
+	// liftLimit is the timeout for making a log writable again after an aborted DeleteIf. This cleanup runs even if the caller's context
+	// is cancelled.
 	liftLimit = 10 * time.Second
 )
 
@@ -63,8 +62,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return false, failure(what, err)
 }
 
-// deleteIf puts a temporary seal (a fence) with the given ID on a log. If the log is drained and nobody has lifted that seal
-// meanwhile, deleteIf marks the log as deleted in the catalog.
+// deleteIf blocks writes to a log, and marks the log as deleted in the catalog if drained() agrees. It gives up if someone has unblocked
+// writes meanwhile. The argument "fence" is the ID of the block.
 func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
 	if err := b.setFence(ctx, e, fence); err != nil {
 		return false, err
@@ -151,8 +150,8 @@ func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
 	return all.Wait()
 }
 
-// refuseRecords makes the brokers reject records for a log and its side logs. If a topic's settings cannot be changed, it waits
-// for catalogLag instead, so that publishers can read in the catalog that the log is sealed.
+// refuseRecords stops writes to a log and its side logs, by configuring their topics to reject records. If that fails, it waits for
+// catalogLag, which gives publishers time to see in the catalog that they must stop.
 func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
 	return b.eachOf(e, func(l *logEntry) error {
 		if l.Owner != nil {
@@ -208,8 +207,8 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses reports whether a "too large" error is left over from a temporary seal, rather than caused by the record's size. Sealing
-// gives the topic a tiny size limit. If the log is unsealed but its topic still has that limit, stillRefuses resets it.
+// stillRefuses reports whether a "too large" error comes from DeleteIf, which blocks writes by giving the topic a tiny size limit. That
+// limit can outlast an aborted deletion. If it has, stillRefuses restores the normal limit.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false

@@ -13,9 +13,9 @@ const (
 	minInSync      = "min.insync.replicas"
 )
 
-// raiseMinInSync sets min.insync.replicas to one less than the replication factor on new, still empty topics. They lack the
-// setting if the cluster chose the factor, or rejected the setting at creation. With Kafka's default of 1, the failure of a
-// single broker could lose confirmed records.
+// raiseMinInSync keeps one broker's failure from losing confirmed records, which Kafka's default min.insync.replicas of 1 allows. It
+// raises the setting on newly created topics to the replication factor minus one. That cannot always be done at creation: the cluster may
+// choose the factor, or reject the setting.
 func (b *Backend) raiseMinInSync(made []createtopics.ResponseTopic) {
 	r := &incrementalalterconfigs.Request{}
 	for i := range made {

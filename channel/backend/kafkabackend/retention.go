@@ -36,7 +36,7 @@ type lastCheck struct {
 	keeps string
 }
 
-// retentionChecker checks the retention of topics, and remembers which records could expire and how many did.
+// retentionChecker watches for topic retention settings that would delete unacked records, and counts the records lost that way.
 type retentionChecker struct {
 	b *Backend
 
@@ -68,8 +68,8 @@ func newRetentionChecker(b *Backend) *retentionChecker {
 	}
 }
 
-// Kept returns nil if all records of a log are retained until they are acked. Otherwise it returns an error that wraps
-// ErrExpiring or ErrExpired and describes the remedy. It does not wait for a broker.
+// Kept checks whether Kafka keeps a log's records until they are acked. It returns ErrExpiring if records are at risk, or ErrExpired if
+// some were recently lost, wrapped with advice. It never waits for a broker.
 func (b *Backend) Kept(log string) error {
 	k := b.retention
 	k.mu.Lock()

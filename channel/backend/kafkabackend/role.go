@@ -92,8 +92,8 @@ func (r *role) change(c *change) (do duties) {
 	return do | r.proceed()
 }
 
-// proceed returns the action that is now due after a change of leader, if any. The new leader starts assigning records (doBegin) once all
-// members have reported their unacked records. Any other member sends that report (doGreet).
+// proceed returns this process's next action in a leader handover, if any. Each follower reports its unacked records (doGreet). Once all
+// have done so, the new leader starts assigning records (doBegin).
 func (r *role) proceed() (do duties) {
 	if r.status != in && r.status != resigning || r.uncommitted > 0 {
 		return 0
@@ -109,8 +109,8 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether a message was meant for this process as the group's current leader. The argument is the last offset that
-// the sender had read, which shows whether the sender knew that we had become the leader.
+// isForThisTerm filters out messages meant for an earlier leader of the group. The argument is how far the sender had read the
+// coordination topic, which shows whether it knew that we lead now.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
 // hello records that the given peer has reported its unacked records (msgHello), so the leader no longer waits for that peer.
@@ -119,7 +119,7 @@ func (r *role) hello(from string) duties {
 	return r.proceed()
 }
 
-// finished records that an assigner has made its final commit after being stopped by doRetire.
+// finished records that this process, having stepped down as leader, has committed its last acks. It returns the actions now due.
 func (r *role) finished() duties {
 	r.uncommitted--
 	return r.proceed()
@@ -142,7 +142,8 @@ func (r *role) enterOrExit(wanted bool) duties {
 	return 0
 }
 
-// countBeat is called for each heartbeat of this process. After maxOwedBeats it returns the peers that still have not sent msgHello.
+// countBeat is a new leader's timeout, counted in its own heartbeats. After maxOwedBeats calls, it returns the peers to expel for not
+// reporting their unacked records.
 func (r *role) countBeat() (expel []string) {
 	if !r.leading || r.begun || len(r.awaited) == 0 {
 		return nil

@@ -92,8 +92,8 @@ func (b *Backend) awaitRefusal(ctx context.Context, l *logEntry) error {
 	return nil
 }
 
-// inForceFor is how long a broker such as Redpanda must report the new size limit before we trust it. Its CPU cores apply the
-// setting one after another.
+// inForceFor is how long to wait after a broker reports a topic's new size limit. Redpanda applies a setting core by core, so it may
+// report the limit before all cores enforce it.
 const inForceFor = time.Second
 
 func (b *Backend) awaitRefusalOf(ctx context.Context, p transport.Partition, probe []byte) error {
@@ -120,7 +120,7 @@ func (b *Backend) awaitRefusalOf(ctx context.Context, p transport.Partition, pro
 	}
 }
 
-// leaderSeals reports whether a partition's leader has the setting that refuses every batch.
+// leaderSeals reports whether a partition's leader has the tiny max.message.bytes that we set to block writes.
 func (b *Backend) leaderSeals(ctx context.Context, p transport.Partition) bool {
 	leader, err := b.cluster.Leader(ctx, p)
 	if err != nil {
@@ -140,7 +140,8 @@ func (b *Backend) leaderSeals(ctx context.Context, p transport.Partition) bool {
 	return err == nil && most < transport.BatchHeaderBytes
 }
 
-// probeError returns the error to report when a probe was not rejected in the expected way.
+// probeError returns the error for a test write with an unexpected result. Even success is an error, because the test write has a
+// deliberately wrong checksum.
 func probeError(err error) error {
 	if err == nil {
 		return fmt.Errorf("a batch with a wrong checksum was taken: %w", backend.ErrUnavailable)

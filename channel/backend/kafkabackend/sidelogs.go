@@ -84,7 +84,7 @@ func (e *logEntry) ownGroup() string {
 	return ""
 }
 
-// owned reports whether the log and group that own e still exist. It is true if e has no owner. The caller must hold k.mu.
+// owned returns false for an orphan: a side log whose main log or consumer group was deleted. The caller must hold k.mu.
 func (k *catalog) owned(e *logEntry) bool {
 	if e.Owner == nil {
 		return true
@@ -168,8 +168,8 @@ func (k *catalog) allSides(incarnation string) []*logEntry {
 	return k.sidesOf(incarnation, "")
 }
 
-// adopt moves side logs to a log that was recreated after its topic was deleted externally. The side logs still hold accepted
-// records, which must not be lost.
+// adopt attaches existing side logs to a recreated main log, so that their records are not lost. This is needed after someone deletes the
+// main log's topic directly in Kafka.
 func (b *Backend) adopt(ctx context.Context, by *logEntry, sides []*logEntry) error {
 	for _, e := range sides {
 		adopted := *e
@@ -215,8 +215,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It spares side logs that were not
-// yet orphans at the previous call, because another process may be about to attach them to a recreated log.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. A new orphan is spared until the next call,
+// because another process may be about to attach it to a recreated log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -256,8 +256,8 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes a group's side logs. A side log created before its group lacks the group's ID, and so would not be
-// deleted automatically with the group.
+// deleteSidesOf deletes a group's side logs explicitly. Deleting the group removes only the side logs that carry its ID, and those created
+// before the group do not.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

@@ -21,7 +21,8 @@ type makers struct {
 	changed []chan struct{}          // channels for wakeWaiters to close
 }
 
-// trackMakers starts treating catalog records as signs of life of their writers. It is called after the initial read.
+// trackMakers starts tracking which processes are alive, judging by their catalog writes. Call it after the initial read of the catalog,
+// so that old writes do not count.
 func (k *catalog) trackMakers() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -53,8 +54,8 @@ func (k *catalog) wakeWaiters() {
 	k.makers.changed = nil
 }
 
-// watch returns a log's catalog entry, or nil if there is none. It also returns when the entry's writer was last active, and a
-// channel that is closed after the log's next change.
+// watch helps to wait for another process to create a log. It returns the log's catalog entry (or nil), when that process was last active,
+// and a channel that closes when the entry changes.
 func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -13,7 +13,7 @@ type rule struct {
 	enough func(value string) bool
 	// notOnCreate omits the setting when a topic is created. Some hosted services reject the setting, but default to the right value.
 	notOnCreate bool
-	// exact requires the value to equal rule.want, so that a longer retention is corrected too.
+	// exact makes any value other than rule.want wrong, even a safer one such as a longer retention.
 	exact bool
 }
 

@@ -20,15 +20,14 @@ import (
 const (
 	topicResource = 2
 	configSet     = 0
-	// A log is sealed by setting maxBatchSetting to sealedBytes, too small for any batch. It is not 0, which some brokers reject.
+	// To block writes to a topic, we set its maximum batch size to one byte. Some brokers do not allow 0.
 	maxBatchSetting = "max.message.bytes"
 	sealedBytes     = 1
 )
 
 type setting struct{ name, value string }
 
-// batchSlack is how many bytes an encoded batch may need beyond MaxRecordBytes. It covers Kafka's batch and record framing, and
-// header lengths that need more than the 4 bytes that Record.Size assumes.
+// batchSlack is the room that an encoded batch needs beyond MaxRecordBytes, for Kafka's framing and the length prefixes of long headers.
 const batchSlack = 16 << 10
 
 func (b *Backend) largestBatch() int {
@@ -133,8 +132,8 @@ func refusedSetting(err error) bool {
 	return errors.Is(err, kafka.InvalidConfiguration) || errors.Is(err, kafka.PolicyViolation)
 }
 
-// without returns a function that drops the named settings, so that the service's defaults apply. raiseMinInSync and
-// retentionChecker verify those defaults later.
+// without returns a filter that removes the named topic settings, so that the Kafka service's defaults apply. Later checks make sure that
+// those defaults are safe (raiseMinInSync, retentionChecker).
 func without(names ...string) func([]createtopics.RequestConfig) []createtopics.RequestConfig {
 	return func(all []createtopics.RequestConfig) []createtopics.RequestConfig {
 		return slices.DeleteFunc(slices.Clone(all), func(c createtopics.RequestConfig) bool { return slices.Contains(names, c.Name) })

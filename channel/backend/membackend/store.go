@@ -32,7 +32,7 @@ type Store struct {
 	changed chan struct{}            // closed and replaced whenever waiters should look for a record again
 	resting map[*subscription]func() // pending wake callbacks from Rest
 
-	// lives counts how often Store.Empty has wiped the store. lost maps each wiped log to the number of the wipe that removed it.
+	// These fields track simulated data loss (Store.Empty): the number of wipes so far, and which wipe removed each log.
 	lives int
 	lost  map[string]int
 
@@ -41,7 +41,7 @@ type Store struct {
 }
 
 type log struct {
-	// fence is a nonzero ID while DeleteIf blocks publishes to the log. fences is the counter that generates these IDs.
+	// While DeleteIf blocks writes to the log, "fence" is that call's nonzero ID. The IDs come from the counter "fences".
 	fence, fences int
 
 	name        string

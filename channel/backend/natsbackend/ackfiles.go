@@ -40,7 +40,8 @@ type ackFiles struct {
 	buf   []byte
 	files []*ackFile // new acks are appended to the last file
 	next  int
-	// left holds, by consumer, the acks of closed subscriptions and of the previous process. The next subscription takes them over.
+	// left holds acks from closed subscriptions and from before a restart, keyed by consumer. The consumer's next subscription inherits
+	// them.
 	left map[string]recentAcks
 }
 
@@ -48,8 +49,8 @@ type ackFile struct {
 	name  string
 	began time.Time
 	file  *os.File // nil unless open for writing
-	// last maps each consumer to its highest acked sequence in this file. An entry is removed once the server has processed that
-	// ack.
+	// last holds each consumer's highest ack in this file, until the server has processed that ack. The file is needed while any entry
+	// remains.
 	last map[string]uint64
 }
 
@@ -96,7 +97,8 @@ func (a *ackFiles) take(consumer string) recentAcks {
 	return acks
 }
 
-// leave saves the acks of a closing subscription, so that the consumer's next subscription can recognize redeliveries.
+// leave passes a closing subscription's recent acks on to the consumer's next subscription, which can then recognize records that were
+// already acked.
 func (a *ackFiles) leave(consumer string, acks recentAcks) {
 	if a == nil || acks.len() == 0 {
 		return
@@ -171,7 +173,8 @@ func (f *ackFile) write(b []byte, over bool) (err error) {
 	return err
 }
 
-// settled records that the server has processed the consumer's acks up to the given sequence, and deletes files that are now obsolete.
+// settled is called when the server has processed a consumer's acks up to the given sequence. It deletes the local ack files that no
+// consumer needs any more.
 func (a *ackFiles) settled(consumer string, floor uint64) {
 	if a == nil {
 		return

@@ -23,7 +23,8 @@ const (
 	ttlHeader      = "Nats-TTL"
 )
 
-// use counts the bytes of a record about to be published. It requests an anchor (a dummy message) when one is due.
+// use counts the bytes published to the stream, and requests a dummy message when one is due. Dummy messages keep the server's current
+// file from emptying, which would be slow.
 func (s *shard) use(size int) {
 	n := s.used.Add(int64(size))
 	if n > int64(size) && n < anchorBytes {
@@ -35,7 +36,7 @@ func (s *shard) use(size int) {
 	}
 }
 
-// touch marks the stream as changed, so that the next tick appends an anchor (a dummy message). The Load avoids write contention.
+// touch marks the stream as changed, so that it gets a dummy message on the next tick. Reading the flag first avoids contended writes.
 func (s *shard) touch() {
 	if !s.touched.Load() {
 		s.touched.Store(true)
@@ -66,19 +67,20 @@ func (b *Backend) anchor() {
 	}
 }
 
-// anchor publishes a short-lived dummy message to the stream. Failures are ignored: the next activity or reconnect tries again.
+// anchor publishes a short-lived dummy message, to guard against a server bug that can delete a stream's last message. Errors are ignored:
+// the next activity or reconnect tries again.
 func (s *shard) anchor() {
 	if !s.b.catalog.supportsTTL.Load() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// Create a consumer for the dummy messages, once. Skip that with limits retention (Config.trims), which needs no consumer. Only older
-	// releases create it there, so other processes would mistake us for an older release (olderprocesses.go).
+	// Create a consumer for the dummy messages, once. With limits retention we must not: none is needed, and other processes take this
+	// consumer as a sign that an older release is running (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Mark the consumer as created before creating it. If it is deleted right away, watchDeletions clears the mark, and setting the
-		// mark afterwards would hide that deletion.
+		// Set the "consumer exists" flag first. If the new consumer is deleted at once, watchDeletions clears the flag, and we must not
+		// overwrite that.
 		s.anchorable.Store(life)
-		// The anchor needs a consumer, because interest retention drops messages that match none.
+		// With interest retention, JetStream would drop the dummy message at once if no consumer matched its subject.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)
 		defer cancel()
 		err := s.createConsumer(ctx, jetstream.ConsumerConfig{

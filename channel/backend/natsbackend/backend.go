@@ -41,7 +41,7 @@ type Backend struct {
 	deliveries chan *nats.Msg
 	// large is a semaphore that limits concurrent fetches of records too large for a subscription's buffer.
 	large chan struct{}
-	// unanchored queues the shards whose stream may need a new anchor (a dummy message; see anchor.go).
+	// unanchored queues the streams that may be due for a dummy message. See anchor.go for why they need one.
 	unanchored chan *shard
 
 	ctx     context.Context // canceled when the Backend is closed
@@ -157,7 +157,7 @@ func (b *Backend) open(ctx context.Context) error {
 			return nil
 		}
 		if b.nc != nil {
-			// Report a missing permission as such. It causes a timeout, which would otherwise be mistaken for a leader election.
+			// A missing permission shows up as a timeout, which looks like a leader election. Report the real cause.
 			if denied := b.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
 				err = fmt.Errorf("%w: grant the subjects of docs/permissions.md: %w", denied, backend.ErrUnavailable)
 			}
@@ -224,7 +224,7 @@ func (b *Backend) connect(ctx context.Context) error {
 	if err == nil && b.config.trims() {
 		err = b.ensureOlderNote(ctx)
 	}
-	// Install the handlers last, because a connection that fails during setup has no state to recover.
+	// Set the reconnect handlers last. Until the setup above is done, there is nothing for them to restore.
 	b.nc.SetDisconnectErrHandler(func(_ *nats.Conn, err error) { b.disconnected(err) })
 	b.nc.SetReconnectHandler(func(*nats.Conn) { b.reconnected() })
 	return err
@@ -321,12 +321,12 @@ func (b *Backend) disconnected(err error) {
 func (b *Backend) reconnected() {
 	b.publisher.connected()
 	b.config.Logger.Info("JetStream connection is back", "server", b.nc.ConnectedServerName())
-	// Reset the subscriptions again. The disconnect handler already did, but pull requests sent since then may also be lost.
+	// Pull requests sent while we were disconnected may be lost, so reset the subscriptions once more.
 	b.eachMember((*member).reconnected)
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)
 	b.spawn(func() {
-		// Check that the catalog still exists, and then check the server: it may be a different one, or have lost data.
+		// We may have reconnected to a different server, or to one that lost data. Recheck the catalog first, and then the server itself.
 		for attempts := 0; ; attempts++ {
 			err := b.catalog.renew(b.ctx)
 			if err == nil {

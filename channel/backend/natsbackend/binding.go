@@ -27,15 +27,15 @@ const (
 	keyAttribute = "ce-partitionkey"
 )
 
-// wireOverhead is how many bytes a NATS message may need beyond Record.Size. It covers the version line, the message ID and the
-// key header. If the headers are packed into the payload, it also covers the longer length prefixes of headers above 16 KiB.
+// wireOverhead is how many bytes a NATS message may need beyond Record.Size: for the protocol version, the message ID, the key header, and
+// the length prefixes of large headers.
 const wireOverhead = 4096
 
 // maxHeaders is the maximum size in bytes of record headers sent as NATS headers. JetStream allows 64 KiB, including the message ID.
 const maxHeaders = 48 << 10
 
-// appendMessage appends r to dst as a message for log incarnation i: a header block followed by the payload. It also returns the
-// length of the header block.
+// appendMessage appends r to dst as a NATS message, headers first, and also returns the headers' length. The argument i is the log's
+// unique ID.
 func appendMessage(dst []byte, i backend.Incarnation, r *backend.Record) (message []byte, headers int) {
 	bound := expressible(r)
 	if !bound && r.Dedup == "" {
@@ -44,7 +44,7 @@ func appendMessage(dst []byte, i backend.Incarnation, r *backend.Record) (messag
 	start := len(dst)
 	dst = append(dst, headerLine...)
 	if r.Dedup != "" {
-		// Deduplication is per stream and logs share streams, so prefix the ID with the log's incarnation.
+		// JetStream deduplicates per stream, and logs share streams. Prefix the message ID with the log's unique ID to keep logs apart.
 		dst = append(append(dst, idHeader...), separator...)
 		dst = append(append(dst, i...), '.')
 		dst = append(appendEscaped(dst, r.Dedup), newline...)
@@ -77,9 +77,8 @@ func appendHeaders(dst []byte, r *backend.Record) []byte {
 	return dst
 }
 
-// expressible reports whether r's headers and key can be sent as NATS headers. If not, they must be packed into the payload. It
-// returns false for headers that are too large, invalid or reserved. It also returns false if r has neither headers nor key,
-// because readers take a message without headers for a packed one.
+// expressible reports whether r's headers and key can be sent as NATS headers, instead of being packed into the payload. A record with no
+// headers and no key must be packed too, because readers unpack every message that has no headers.
 func expressible(r *backend.Record) bool {
 	if len(r.Header) == 0 && r.Key == "" {
 		return false

@@ -24,8 +24,8 @@ import (
 //
 // An embedded server's store is read directly, without requests.
 const (
-	// maxBrowseRequests is the largest batch of records requested in parallel. browseBatch is the largest batch read directly
-	// from an embedded server. Batches start small, and double as long as they are below browseBytes.
+	// Browse doubles its batch size until a batch reaches browseBytes. A batch has at most maxBrowseRequests records from a remote server,
+	// or browseBatch from an embedded one.
 	maxBrowseRequests = 32
 	browseBatch       = 512
 	browseBytes       = 256 << 10
@@ -38,8 +38,8 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	// Fast path for the log of a workflow's call results, which is read after every write: use the cached catalog entry. If that
-	// finds records, the log still exists, and the catalog need not be queried.
+	// A workflow reads its log of call results after every write, so try to save the catalog request by using the cached entry. Finding
+	// any record proves that the cached log still exists.
 	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
 		shown := false
 		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
@@ -130,8 +130,8 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit 
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	// Stop at the first request that found no record. The following requests may have been answered later, and using their
-	// results could skip a record that was stored in between.
+	// Discard all results after the first "no record". The requests ran in parallel, so a record may have been stored there since, and
+	// using later results would skip it.
 	records := found[:0]
 	for _, d := range found {
 		if d == nil {

@@ -49,9 +49,9 @@ type entry struct {
 	Incarnation backend.Incarnation `json:"incarnation"`
 	Ordered     bool                `json:"ordered,omitempty"`
 	State       state               `json:"state"`
-	// Unfenced is set while DeleteIf has temporarily sealed the log. It is the state to restore if the log is not deleted.
+	// Unfenced saves the log's previous State while DeleteIf blocks writes, to be restored if the deletion is aborted.
 	Unfenced state `json:"unfenced,omitempty"`
-	// Of is set for a side log. It is the incarnation of the main log that the side log belongs to.
+	// Of identifies the main log that this side log belongs to. It is empty for a main log.
 	Of backend.Incarnation `json:"of,omitempty"`
 	// Bytes holds the name if it is not valid UTF-8, which a JSON string cannot represent.
 	Bytes []byte `json:"bytes,omitempty"`
@@ -77,8 +77,8 @@ const (
 	deleted  state = "deleted"  // nothing remains
 )
 
-// forgetAfter is how long a deleted log's entry stays in the catalog. Deleting a log overwrites its entry instead of erasing it,
-// because a killed server may undo its last erasure and bring back an older entry.
+// forgetAfter is how long the catalog keeps a deleted log's tombstone. Simply erasing the entry would be unsafe: a killed server may undo
+// its last erasure, and bring the log back.
 const forgetAfter = time.Hour
 
 // errConflict means that a write lost a race with another process.
@@ -130,7 +130,8 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Refuse to create an empty catalog if a stream with records exists. Those records could not be traced to their logs.
+		// Do not create an empty catalog if data streams already exist. Only the missing catalog can tell which log their records belong
+		// to.
 		var orphan string
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
@@ -381,8 +382,8 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease. If we were still waiting for the lease, release saves the time at which the current holder's lease should
-// expire, so that our next attempt need not start the wait over.
+// release gives up the lease, or stops waiting for it. In the second case it remembers when the other process's lease should expire, so
+// that our next attempt does not restart the wait.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

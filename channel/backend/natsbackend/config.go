@@ -30,9 +30,8 @@ type Config struct {
 	CAFile, CertFile, KeyFile string
 	// TLSFirst does the TLS handshake before the server's greeting, for servers configured with handshake_first.
 	TLSFirst bool
-	// Plain reports whether a connection may fall back to plain text when TLS is configured but fails. It is meant for servers
-	// that do not offer TLS yet, and leaves their identity unverified. It is called for each such connection. If Plain is nil,
-	// there is no fallback.
+	// Plain is called whenever TLS fails, and may return true to connect without TLS. The server's identity is then unverified. It is
+	// meant for servers that do not offer TLS yet. Nil means no fallback.
 	Plain func() bool
 	// OnlyURL makes the client reconnect only to URL, and ignore the addresses that the servers advertise.
 	// Use it when a name always resolves to the current servers while their addresses change.
@@ -58,12 +57,11 @@ type Config struct {
 	// MaxBytes limits the total size of all streams, for accounts that require a limit (max_bytes_required). Each stream gets a
 	// fixed share. 0 means unlimited.
 	MaxBytes int64
-	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). Each namespace's
-	// default quota is then the account's remaining free space; see Backend.SetQuota. Setting Server has the same effect.
+	// AccountLimits makes each namespace's quota default to the NATS account's free space (see Backend.SetQuota). The account must have a
+	// storage limit, and allow $JS.API.INFO requests. Config.Server implies this setting.
 	AccountLimits bool
-	// OwnStore declares that Sidestep itself deploys the NATS server. This has three effects. Backend.Room reserves part of the storage
-	// for events in flight. A stream's replicas are told of each new consumer, so that they keep its records. And a stream's replica count
-	// is never lowered.
+	// OwnStore means that Sidestep deployed the NATS server. The backend then reserves some storage for events in flight, and never lowers
+	// a stream's replica count. It also announces each new consumer to the stream's replicas, so that they keep that consumer's records.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

@@ -7,8 +7,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Since 2.15, the server allows 1,000 consumers per stream unless the stream or its account sets a limit. We set a limit on a
-// stream only once it hits that default, because the server rejects a stream limit above the account's.
+// NATS 2.15 and later default to at most 1,000 consumers per stream. We raise a stream's limit only when it is reached. Raising it up
+// front could fail, because it must not exceed the account's limit.
 
 const (
 	// manyConsumers is effectively unlimited: a server runs out of memory first.

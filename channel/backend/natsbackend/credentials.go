@@ -127,8 +127,8 @@ func (c *Config) credentials() ([]nats.Option, error) {
 	})}, nil
 }
 
-// reread reads a secret for a library callback that cannot return an error. On failure the server
-// refuses us, and we try again later.
+// reread reads a secret file for a NATS callback, which cannot return an error. A read error is only logged: the login then fails, and is
+// retried.
 func (c *Config) reread(file string) string {
 	s, err := secretIn(file)
 	if err != nil {

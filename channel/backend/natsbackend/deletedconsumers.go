@@ -28,7 +28,8 @@ const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 // knownConsumers maps the consumers that this process has seen to their groups, which their hashed names do not reveal.
 type knownConsumers struct {
 	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
-	// strangers counts the deletions of consumers that this process has not seen. Writes require mu.
+	// strangers counts deletion notices for consumers that this process does not know. It lets sawConsumer detect a deletion that raced
+	// with a lookup. Writes require mu.
 	strangers atomic.Uint64
 
 	mu      sync.Mutex
@@ -43,9 +44,8 @@ type knownConsumer struct {
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer records that a group's consumer exists. The last argument is the count of deletion notices for unknown consumers, read
-// before the caller queried the server. If the count has grown since, this consumer may just have been deleted, so it is flagged for
-// another check.
+// sawConsumer records that the server has confirmed a consumer's existence. A deletion may have raced with that query. To detect this,
+// pass the count of unmatched deletion notices from before the query. If the count has changed, the consumer is checked again.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -72,8 +72,8 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt flags a consumer as possibly deleted, so that Publish checks it first. Pass lost=true if the deletion is certain. The result is
-// true only for the first such certain report, so that the caller logs the loss once.
+// doubt makes Publish check that a consumer still exists. Pass lost=true if the consumer is known to be deleted. It returns true for the
+// first call with lost=true, so that the caller logs the deletion once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -89,7 +89,7 @@ func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	return news
 }
 
-// trust clears the possibly-deleted flag of a consumer that was found, unless it was flagged again during the check.
+// trust clears a consumer's "possibly deleted" flag after a check has found the consumer. A flag set during that check stays.
 func (k *knownConsumers) trust(found *knownConsumer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,8 +142,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if one of the log's consumers was deleted externally. For a side log it recreates the consumer
-// instead, taking the group's name from the side log's name.
+// checkConsumers returns ErrLost if someone deleted one of the log's consumers directly in NATS. A side log's own consumer is simply
+// recreated.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil
@@ -160,7 +160,8 @@ func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) e
 	return nil
 }
 
-// resolveDoubt checks a possibly deleted consumer. It returns nil if the consumer exists or was deleted with its group or log.
+// resolveDoubt asks the server whether a consumer still exists, and returns ErrLost if it has vanished. A consumer that was deleted on
+// purpose, with its group or log, is not an error.
 func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	_, err := b.groupInfo(ctx, &c.log, c.name, c.group)
 	if errors.Is(err, backend.ErrNotFound) && !errors.Is(err, backend.ErrLost) {
@@ -203,7 +204,7 @@ func (b *Backend) groupInfo(ctx context.Context, e *entry, name, group string) (
 	return nil, fmt.Errorf("consumer %s: %w", name, backend.ErrLost)
 }
 
-// wasDeleted reports whether a consumer is missing for a good reason: its group was deleted, or its log is no longer live.
+// wasDeleted reports whether a missing consumer was deleted on purpose, along with its group or log.
 func (b *Backend) wasDeleted(ctx context.Context, e *entry, name string) (bool, error) {
 	now, err := b.catalog.read(ctx, e.Name)
 	if err != nil || now.State != live || now.Incarnation != e.Incarnation {

@@ -8,22 +8,24 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts the record as pending forever. The
-// subscriber of an ordered log would then wait for a redelivery that never comes. The server does not say which sequences are
-// pending, so after a timeout the subscriber acks every delivered sequence that holds no record of the log.
+// This file works around a bug in nats-server 2.11: if an election loses the ack of a deleted record, the record stays pending forever. An
+// ordered log would then stall, waiting for its redelivery. We cannot ask which record is pending. So after a timeout, we ack every
+// sequence number up to the last delivery at which this log has no stored record.
 
-// maxBlindAcks limits the acks that one call of deletedSearch.advance sends. That method acks every sequence between two records of a log,
-// and the gap can be large, because logs share a stream.
+// maxBlindAcks limits the acks sent in one round of the search for deleted records. The search acks every sequence number between two
+// surviving records. There can be many, because other logs share the stream.
 const maxBlindAcks = 16 << 10
 
-// deletedSearch finds and acks deleted records that a consumer still counts as pending. It scans from the ack floor upwards.
+// deletedSearch looks for records that were deleted from the stream while a consumer still awaits their acks, and acks them. It scans
+// upwards from the consumer's ack floor.
 type deletedSearch struct {
 	m     *member
 	since time.Time // when the wait for redeliveries began, or the last scan ended
 	done  uint64    // the sequence that the scan has reached
 }
 
-// advance scans for a short time, and acks the sequences that hold no record of the log. It does nothing for the first 1.5*AckWait.
+// advance continues the search for a short time, acking sequence numbers at which this log has no stored record. It first allows
+// 1.5*AckWait for normal redeliveries.
 func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) {
 	m := d.m
 	if !m.b.config.trims() || time.Since(d.since) < 3*m.b.config.AckWait/2 {

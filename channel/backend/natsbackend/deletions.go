@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Browse treats every record in a side log as unacked, so acked records must be removed promptly. With JetStream's "limits"
-// retention (retention.go) the server does not remove them, and one dead letter can block purging for days. A subscriber of a
-// side log therefore deletes each record before acking it. If the process dies before the deletion, the record is redelivered.
+// A side log's subscriber deletes each record before acking it, because Browse lists every stored record as unacked. With "limits"
+// retention, JetStream keeps acked records, and our own purge can be stuck behind one dead letter for days. If the process dies before the
+// deletion, the record is redelivered.
 
 // A server drops all its queued API requests once there are 10,000, so a process sends few deletions at a time.
 const (
@@ -105,9 +105,9 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the sequence numbers of the given records that still exist. It checks with the server, because a stream that lost
-// data reuses the numbers for other records. One successful check also covers the records stored in the second before the checked record,
-// since no cluster loses data and recovers within a second.
+// sequencesOf asks the server which of the records still exist, and returns their sequence numbers. After data loss, a number may belong
+// to a different record. To save requests, it skips the check for records stored up to a second before a confirmed one: no cluster loses
+// data and recovers that fast.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

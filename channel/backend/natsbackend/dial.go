@@ -121,7 +121,8 @@ func (d *dialer) renewKey() error {
 // maxInfo bounds a server's greeting, which lists the servers of its cluster.
 const maxInfo = 1 << 20
 
-// greet reads the server's INFO greeting and upgrades to TLS if needed. The returned wire replays the greeting to the library.
+// greet reads the server's INFO line and upgrades to TLS if needed. The NATS client expects that line too, so the returned connection
+// replays it.
 func (d *dialer) greet(ctx context.Context, conn net.Conn, address string, wanted bool) (*wire, error) {
 	if d.config.TLSFirst {
 		secured, err := d.secure(ctx, conn, address)

@@ -52,6 +52,6 @@ func (d *disk) checkSpace(reserve int64) error {
 // outside returns ErrFull if there is no space for new incoming events.
 func (d *disk) outside() error { return d.checkSpace(d.reserve) }
 
-// inside returns ErrFull if there is no space even for events already in a flow, such as replies and dead letters. These may use
-// part of the reserve, because storing them lets other records be acked.
+// inside is the disk space check for events that are already inside a flow, such as replies and dead letters. They may use part of the
+// reserved space, because storing them lets earlier records be acked.
 func (d *disk) inside() error { return d.checkSpace(d.reserve / 3) }

@@ -20,10 +20,12 @@ import (
 // A slow server causes delays and errors, but never changes the creation time. For clusters, see foundedAt. Each process
 // recreates the logs that it needs. If another process was first, this process only adds the missing groups.
 
-// electionTime is how long the catalog must be missing in a cluster before it is recreated.
+// electionTime is how long to wait before recreating a catalog that seems to be missing. A cluster's newly elected leader may not know all
+// streams yet.
 const electionTime = 3 * time.Second
 
-// renew creates the catalog's stream if it is missing. If the stream was replaced, renew marks all known logs as lost.
+// renew recovers from data loss on the server. It recreates the catalog's stream if needed. If the stream is newer than the one we knew,
+// it marks all known logs as lost.
 func (c *catalog) renew(ctx context.Context) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
@@ -62,9 +64,8 @@ func (c *catalog) renew(ctx context.Context) error {
 	return nil
 }
 
-// foundedAt returns a timestamp that changes only when a replicated catalog is recreated. It is the time of the entry that holds the
-// stream count, which is written once. The stream's own creation time is unreliable: if two processes create the stream at once, the
-// cluster's nodes may report different times.
+// foundedAt returns when a replicated catalog was created, to detect a recreated one. It uses the timestamp of a write-once entry. The
+// stream's own creation time can differ between NATS nodes, if two processes created the stream at once.
 func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil
@@ -108,8 +109,7 @@ func (b *Backend) emptied(logs int) {
 		"logs", logs, "subscriptions", subscriptions)
 }
 
-// lose marks a log as lost because its catalog entry has vanished. A log deleted by DeleteLog, in contrast, keeps an entry marked
-// "deleted".
+// lose marks a log as lost. Call it when the log's catalog entry has vanished: a deliberate deletion would have left a tombstone.
 func (c *catalog) lose(log string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // stepDownPause is the delay before a possibly stale read is repeated. It lets a former leader notice that it was replaced.
 const stepDownPause = time.Second
 
-// needsFence reports whether an answer that the log is empty must be double-checked, because it may come from a stale replica.
+// needsFence reports whether a "log is empty" result must be double-checked to rule out a stale replica.
 func (b *Backend) needsFence(ctx context.Context, log string) bool {
 	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && backend.MustConfirmEmpty(ctx, log)
 }

@@ -60,8 +60,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// The stream is missing, and adding any subject creates it. Add the subject for dummy messages. Adding the log's own subject could
-		// reopen a log that DeleteIf has sealed, so leave that to Publish, which checks first.
+		// Create the missing stream by adding a harmless subject, the one for dummy messages. Adding the log's own subject could reopen a
+		// log whose writes DeleteIf has blocked.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}
@@ -73,7 +73,7 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 	return err
 }
 
-// beginsWithin is the longest that a new consumer can be visible before it has chosen its start sequence.
+// beginsWithin is the longest that NATS takes to start a new consumer. Until then, the consumer is listed but would miss new records.
 const beginsWithin = 10 * time.Second
 
 // awaitBegin waits until a new consumer has chosen its start sequence. In a cluster the consumer is visible before that, and
@@ -171,9 +171,8 @@ func (b *Backend) deleteConsumer(ctx context.Context, e *entry, name, group stri
 	return nil
 }
 
-// lacksPending reports whether a consumer claims to have no unacked records although its ack floor shows otherwise. A new leader
-// answers this way until it has loaded its state. Trusting the answer could make a log seem drained, or deliver records out of
-// order.
+// lacksPending detects a false report of zero unacked records, which a newly elected NATS leader gives until it has loaded its state.
+// Trusting it could make a log seem empty, or reorder records.
 func lacksPending(i *jetstream.ConsumerInfo) bool {
 	return i.NumAckPending == 0 && i.AckFloor.Consumer < i.Delivered.Consumer
 }
@@ -187,7 +186,8 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 			if err != nil || b.config.Replicas == 1 {
 				return c, err
 			}
-			// Accept only a complete answer. A node that is still loading the consumer reports no cluster info or no pending acks.
+			// A NATS node that is still loading the consumer omits the cluster info, or wrongly reports no pending acks. Ask again in that
+			// case.
 			if i := c.CachedInfo(); i.Cluster != nil && (!lacksPending(i) || time.Since(began) > b.config.RequestTimeout/askTries/2) {
 				return c, nil
 			}

@@ -20,8 +20,8 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is how long a record may be a stream's last message before we assume that its publisher died. A live publisher would have
-// appended a dummy message by then.
+// abandoned is the timeout for the dummy message that a publisher appends after its last record. If none has followed by then, we assume
+// that the publisher died.
 const abandoned = 10 * time.Second
 
 // secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.
@@ -58,8 +58,8 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// Republish the last message only if the server might lose it. An embedded server cannot, as its files are repaired before it
-	// starts. Nor can a server that is too old for TTLs, as it predates the bug.
+	// Skip the workaround where the bug cannot lose the last message. An embedded server's files are repaired before it starts, and
+	// servers without TTL support predate the bug.
 	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}

@@ -66,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a log is expected to get few records (Log.Quiet). A nil receiver (Config.LateGroups is off) returns true:
-// callers ask only about logs whose subject was not added at creation, and without that option all such logs are quiet.
+// isQuiet reports whether a lazily created log expects few records (Log.Quiet). Without Config.LateGroups, the receiver is nil and only
+// quiet logs are created lazily, so the result is true.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true

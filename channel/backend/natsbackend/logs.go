@@ -79,8 +79,8 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	return e.Incarnation, err
 }
 
-// addSubject adds a new log's subject to its stream, so that the log accepts records. For a side log or a recently deleted name,
-// it also checks that the log was not deleted meanwhile. Other logs skip that check, because startup creates thousands of them.
+// addSubject makes a new log accept records, by adding its subject to the stream. It checks for a concurrent deletion only for side logs
+// and recently deleted names. Checking every log would slow down startup, which creates thousands.
 func (b *Backend) addSubject(ctx context.Context, e entry) error {
 	if e.Of == "" && !e.reused {
 		return b.shards[e.shard].add(ctx, e.subject)
@@ -133,7 +133,8 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog implements DeleteLog. If an incarnation is given, it deletes only a side log whose main log has that incarnation.
+// deleteLog implements DeleteLog. For a side log, pass the main log's unique ID to avoid deleting the side log of a newer log with the
+// same name.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)

@@ -68,8 +68,8 @@ func (n names) shardNote(shard int) string {
 	return fmt.Sprintf("%s.catalog.shard.%02x", n.prefix, shard)
 }
 
-// anchorSubject returns the subject of a shard's anchors (short-lived filler messages; see anchor.go). Every stream lists this
-// subject, so its subject list is never empty. With an empty list, the server would use the stream's name as the subject.
+// anchorSubject returns the subject for a stream's dummy messages (see anchor.go). It also keeps the stream's subject list from being
+// empty, in which case NATS would use the stream's name as a subject.
 func (n names) anchorSubject(shard int) string { return fmt.Sprintf("%s.anchor.%02x", n.prefix, shard) }
 
 // logSubject returns the subject for a log's records. It depends only on the incarnation, so a recreated log gets a new subject.
@@ -93,7 +93,8 @@ func shardOf(log string) int {
 // shardOf returns the shard that holds a log's records.
 func (n names) shardOf(log string) int { return shardOf(log) % n.streams }
 
-// shardCount must not change, because a log's shard is computed from its name. See docs/design/jetstream.md for measurements.
+// shardCount must never change: logs are assigned to streams by hashing their names, so existing logs would no longer be found.
+// docs/design/jetstream.md has the measurements behind it.
 const shardCount = 64
 
 func token(b []byte) string {

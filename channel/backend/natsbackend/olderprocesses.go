@@ -60,8 +60,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote makes sure that the catalog has the entry that says until when an older release may be running. If the entry is missing
-// although streams exist, an older release created the streams. We then assume that it runs for b.olderHold() longer.
+// ensureOlderNote initializes the catalog entry that says how long to expect processes of an older release. If streams exist without this
+// entry, an older release created them. We then expect such processes for another b.olderHold().
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -83,9 +83,9 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder detects processes of an older release, and records that in the catalog. An active process is recognized by a consumer that
-// only older releases create. An idle process shows up only in the server's list of connections. That list is checked only if pending is
-// true, meaning that a stream's retention is about to change, because idle processes do not matter otherwise.
+// findOlder looks for running processes of an older release, and records them in the catalog. Active ones give themselves away by a
+// consumer that only they create. Idle ones matter only before a stream's retention changes. Pass pending=true then, to search the
+// server's connection list too.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())
@@ -98,8 +98,8 @@ func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.S
 		if err == nil {
 			err = b.expectOlder(ctx, b.olderHold())
 		}
-		// Delete the consumer, to see whether an older process recreates it. Spare a recently created one, so that a busy older
-		// process does not have to recreate it constantly.
+		// Only older releases create this consumer. Delete it: if it comes back, one is still running. Leave a new consumer alone, so that
+		// the older process need not recreate it constantly.
 		if err == nil && anchor.TimeStamp.Sub(anchor.Created) > b.olderHold()/2 {
 			err = b.js.DeleteConsumer(ctx, i.Config.Name, anchorConsumer)
 		}

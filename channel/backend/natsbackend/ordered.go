@@ -30,9 +30,10 @@ type order struct {
 	term  atomic.Uint64
 	// last is the consumer sequence of the last delivery. A gap means that a delivery was lost. Guarded by member.mu.
 	last uint64
-	// counted is the latest count, made during recovery, of the unacked records that we have and lack. Guarded by member.mu.
+	// counted is recovery's latest tally of the group's unacked records: how many we have, and how many are missing. Guarded by member.mu.
 	counted recordCount
-	// changes counts deliveries and suspected losses. If it grows while we ask the broker for its unacked count, the answer is stale.
+	// changes is incremented on each delivery or suspected loss. Recovery uses it to notice that the broker's unacked count became
+	// outdated during the query.
 	changes atomic.Uint64
 	wakeup  chan struct{}
 	share   share
@@ -42,7 +43,7 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount counts how many of a group's unacked records, up to sequence upTo, this subscriber has and how many it lacks.
+// recordCount tracks a new leader's recovery: of the group's unacked records up to sequence upTo, how many it has and how many it lacks.
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -195,12 +196,12 @@ func (o *order) giveUp() {
 	o.until.Store(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	// No need to wait for our nacks first: they were sent on the same connection, so the broker sees them before this release.
+	// The broker must see our nacks before we release the lease. It does, because both use the same connection.
 	o.lease.release(ctx)
 }
 
-// recover fetches until this member holds all of the group's unacked records, and then delivers
-// them in log order.
+// recover runs when this subscriber becomes an ordered log's leader. It collects all of the group's unacked records first, so that it can
+// deliver them in order.
 func (o *order) recover() bool {
 	search := deletedSearch{m: o.m, since: time.Now()}
 	for n := 0; o.ctx.Err() == nil && o.phase.Load() == recovering; n++ {
@@ -224,7 +225,7 @@ func (o *order) recover() bool {
 			search.advance(o.ctx, i)
 		}
 		if n > 1 {
-			// Pause until the missing records may be due for redelivery. Fetching at once would only bring newer records.
+			// Give the broker time to redeliver the missing records. Until their ack timeout, a fetch returns only newer ones.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)
 		}
 		o.fetch(missing)
@@ -232,18 +233,17 @@ func (o *order) recover() bool {
 	return false
 }
 
-// complete ends recovery if this subscriber has all of the group's unacked records, and otherwise returns how many are missing.
-// pending (the number of unacked records) and last (the latest delivery) come from a query to the broker. changes is the value
-// that o.changes had before that query.
+// complete checks whether a new leader has received all of the group's unacked records. If so, it ends recovery; if not, it returns how
+// many are missing. Pass the broker's unacked count and last delivery, and the value of o.changes from before the broker was asked.
 func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint64) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// Check whether the previous leader has acked records since our last count. The sign is that fewer records are missing than our new
-	// arrivals explain. Our buffer may then hold copies of acked records, which would make our count look complete too early. So nack the
-	// whole buffer: the broker redelivers only records that are really unacked.
+	// If the number of missing records fell by more than we received, the previous leader must have acked some late. We may have buffered
+	// copies of those, and counting them would end recovery too early. So nack the whole buffer: only records that are still unacked come
+	// back.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -267,9 +267,9 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	return 0
 }
 
-// holds counts this subscriber's unacked records up to the given sequence. It skips records received before the lease was lost,
-// as another subscriber may have taken them over. It also skips records that are being deleted, as the broker may no longer count
-// them. m.mu must be held.
+// holds counts our unacked records up to the given sequence, for comparison with the broker's count. Records from an earlier term as
+// leader do not count, as another subscriber may have them now. Nor do records being deleted, which the broker may have dropped. The
+// caller must hold m.mu.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {

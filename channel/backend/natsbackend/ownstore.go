@@ -21,8 +21,8 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is how long a consumer counts as new. Every process that finds a new consumer announces it to the stream's replicas
-	// (see markConsumer), in case the consumer's creator failed to.
+	// markedWithin is how long after a consumer's creation other processes also announce it to the stream's replicas, in case its creator
+	// failed to. See markConsumer.
 	markedWithin = 10 * time.Minute
 )
 
@@ -72,15 +72,15 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		// The store is too full for the marker. Succeed anyway, because space is freed only if this consumer can read and ack. That is
-		// safe: a full store accepts no new records that a replica could drop.
+		// Go on without the marker if the store is full, because only this consumer's acks can free space. The marker only protects new
+		// records, and a full store accepts none.
 		return nil
 	}
 	return err
 }
 
-// replicasOf returns how many replicas a shard's stream should have. Pass nil for a new stream. Sidestep's own store adds
-// replicas automatically, so the number may have grown since this process started.
+// replicasOf returns how many replicas a stream should have; pass nil for a new stream. The configured number can be out of date, because
+// a NATS cluster that Sidestep deploys gains replicas automatically.
 func (b *Backend) replicasOf(ctx context.Context, stream jetstream.Stream) (_ int, err error) {
 	if !b.config.OwnStore || b.config.Replicas > 1 {
 		return b.config.Replicas, nil

@@ -199,8 +199,8 @@ func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) err
 	return p.wait(ctx, n, w, e)
 }
 
-// reply returns the reply subject for publish number n. It appends the byte length of the headers, if any, which the connection
-// wrapper in wire.go needs to separate them from the payload.
+// reply returns the reply subject for publish number n. The subject also carries the headers' length down to our connection wrapper
+// (wire.go), which must split headers from payload.
 func (p *publisher) reply(n uint64, headers int) string {
 	var buf [64]byte
 	r := strconv.AppendUint(append(buf[:0], p.inbox...), n, 36)

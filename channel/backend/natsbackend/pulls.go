@@ -53,8 +53,8 @@ type pull struct {
 	alive       time.Time
 }
 
-// received counts an arrived record against the oldest open pull request, and reports whether that request was for a large
-// record. If so, the caller becomes responsible for releasing the request's slot in the semaphore Backend.large.
+// received counts a record against the oldest open pull request. It returns true for a large record; the caller must then release the
+// Backend.large semaphore.
 func (d *pulls) received(size int, now time.Time) (large bool) {
 	if len(d.open) == 0 || !d.open[0].large {
 		defer d.spend(size)
@@ -75,9 +75,9 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend deducts bytes from d.credit, the total that the broker may still send. Call it for bytes received, and for bytes that the broker
-// reports as unused. At zero, the open pull requests are treated as ended, because the broker sends no notice when a byte limit is met
-// exactly. We cannot count per request, because a record does not say which request it answers.
+// spend tracks the byte limit of the open pull requests, and ends them when it reaches zero. The broker sends no notice if the limit is
+// met exactly. Call spend for bytes received, and for bytes that the broker reports as unused. All requests share one count, because
+// records carry no request ID.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -90,9 +90,8 @@ func (d *pulls) spend(bytes int) {
 	}
 }
 
-// ended handles the broker's notice that the given pull request is over. undelivered is how many of the requested records the
-// broker did not send. The request stays in d.open until the sent records have arrived, because with replicas the notice can
-// overtake them.
+// ended handles the broker's notice that a pull request ended with the given number of records unsent. In a cluster, that notice can
+// overtake records that were sent. So the request stays open until they arrive.
 func (d *pulls) ended(id uint64, undelivered int, now time.Time) (p pull, known, ended bool) {
 	for i := range d.open {
 		if d.open[i].id != id {
@@ -123,10 +122,11 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire drops pull requests that have ended but still lack records. If the oldest request has gone silent, all requests are dropped.
+// expire times out pull requests. It stops waiting for the missing records of ended requests, and drops all requests if the oldest gets no
+// heartbeats.
 func (m *member) expire(now time.Time) {
-	// Stop waiting for an ended request's records after pullEnding. They may have arrived and been counted against another
-	// request, because a record does not say which request it answers.
+	// An ended request's last records may seem never to arrive: records carry no request ID, so we may have counted them against another
+	// request. Give up after pullEnding.
 	d := &m.pulls
 	for i := 0; i < len(d.open); i++ {
 		if p := d.open[i]; p.ending && now.Sub(p.alive) > pullEnding {
@@ -184,8 +184,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one record without a size limit, but only if a Receive is waiting. Otherwise the record would sit in the
-// buffer and block a slot that other subscribers need: the Backend has only largeAtOnce slots for such records.
+// askLarge requests one record without a size limit. All subscribers share a few slots for such records, so it asks only when a Receive is
+// waiting to take the record at once.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -215,8 +215,8 @@ func (m *member) queueLarge() {
 	m.pullLarge()
 }
 
-// pullLarge requests one large record. The caller must hold a slot in Backend.large. The request expires quickly, in case another
-// member has taken the record.
+// pullLarge requests one large record, with a short expiry because another consumer may get the record first. The caller must have
+// acquired the Backend.large semaphore.
 func (m *member) pullLarge() {
 	m.pulls.oversize = false
 	if !m.pull(pull{batch: 1, large: true}) {
@@ -225,8 +225,8 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge handles large records that nobody has received since its previous call, as happens after a canceled Receive. It frees their
-// slots in the semaphore Backend.large. For an unordered log it also nacks the records. m.mu must be held.
+// returnLarge keeps unread large records, as left by a cancelled Receive, from using up the Backend.large semaphore. It releases those
+// that have waited since the previous call, and nacks them unless the log is ordered. The caller must hold m.mu.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -311,8 +311,8 @@ func (m *member) status(msg *nats.Msg) {
 		return
 	}
 	undelivered, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
-	// With replicas, this status message can overtake the request's last records, and the count tells us how many to wait for. Without
-	// replicas, or without a count, wait for none.
+	// In a cluster, this end-of-request status can arrive before the request's last records, so we need the count of unsent ones. On a
+	// single server, or without that count, expect no more records.
 	if err != nil || m.b.config.Replicas == 1 {
 		undelivered = math.MaxInt
 	}
@@ -331,11 +331,13 @@ func (m *member) status(msg *nats.Msg) {
 	case code == "404" || code == "408":
 		// The request expired, or there were no records.
 	case strings.Contains(text, "Exceeds MaxBytes"):
-		// The next record did not fit. If the request still had its whole byte limit, the record must be fetched without a limit.
+		// The next record exceeded the pull's remaining bytes. If no bytes had been used yet, it will never fit, so fetch it without a
+		// limit.
 		m.pulls.oversize = known && msg.Header.Get("Nats-Pending-Bytes") == strconv.Itoa(m.buffer/maxPulls)
 	case strings.Contains(text, "Batch Completed"):
 	default:
-		// Pause, and check whether the consumer was deleted. The cause may also be an election or a JetStream outage.
+		// The pull failed for another reason: an election, an outage or a deleted consumer. Back off, and check that the consumer still
+		// exists.
 		m.pulls.notUntil = time.Now().Add(pullPause)
 		if !m.verifying {
 			m.verifying = m.b.spawn(m.verify)
@@ -350,8 +352,8 @@ func (m *member) status(msg *nats.Msg) {
 // proveAfter is how long a subscriber waits for a response to its first pull request before it checks that its consumer exists.
 const proveAfter = 3 * time.Second
 
-// prove checks that the consumer still exists, but only if the first pull request has had no response. The consumer may have been
-// deleted just before that request arrived. m.mu must be held.
+// prove checks whether the consumer still exists when our first pull request goes unanswered. It may have been deleted just before the
+// request arrived. The caller must hold m.mu.
 func (m *member) prove(now time.Time) {
 	if !m.unproven.IsZero() && now.Sub(m.unproven) > proveAfter && !m.verifying {
 		m.unproven = time.Time{}

@@ -24,7 +24,8 @@ const lossPoll = time.Second
 func (b *Backend) watchLosses() {
 	life := b.catalog.life.Load()
 	for b.config.Server == nil && sleep.For(b.ctx, lossPoll) {
-		// The stream count is written to the catalog only once, so a new revision means that the catalog was purged.
+		// Detect a purged catalog by its "stream count" entry. That entry is never updated, so a new revision means that it had to be
+		// recreated.
 		revision, err := b.catalog.ensureStreamsNote(b.ctx)
 		if err == nil && revision != b.notedAt {
 			err = b.restoreAll(b.ctx, life)
@@ -51,9 +52,8 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll runs after the catalog was purged, and rewrites the entries of all logs that this process has used or listed. The argument is
-// the generation counter catalog.life from before the purge. If that counter has changed, the catalog's stream was replaced rather than
-// purged, and restoreAll does nothing.
+// restoreAll refills a purged catalog with the entries of all logs that this process knows. It does nothing if the catalog's stream was
+// recreated rather than purged. To detect that, pass the value of catalog.life from before the purge.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {
@@ -93,8 +93,8 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	return nil
 }
 
-// restore writes a log's missing entry back to the catalog, and reports whether the catalog now has one. It skips a log that has
-// neither a subject nor a consumer left: that log was deleted, and its entry has simply expired.
+// restore writes a log's lost catalog entry back, and reports whether the entry now exists. A log with no subject and no consumer left was
+// deleted on purpose, and is not restored.
 func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 	if there, err := c.hasRemains(ctx, &e); err != nil || !there {
 		return false, adminError("look for a log in its stream", err)

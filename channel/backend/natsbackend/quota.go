@@ -121,7 +121,7 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 		limit = free / int64(b.config.Replicas) // divide, because each record is stored once per replica
 	}
 	var uses map[string]int64
-	// Compute the usage per namespace only if the total exceeds the limit. Otherwise no single namespace can exceed it.
+	// While the total usage is within the limit, no namespace can be over it, so skip the costly breakdown.
 	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit {
 		if uses, err = b.usageByNamespace(limit); err != nil {
 			return free, err

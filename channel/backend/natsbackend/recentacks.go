@@ -77,8 +77,8 @@ func (m *member) forgetAcks(now time.Time) {
 	r.turn()
 }
 
-// askSettled queries the server's ack floor, in order to forget the acks that the server has processed. Each floor is applied
-// only on the following call, because the server may not have written the latest floor to disk yet.
+// askSettled fetches the consumer's ack floor, so that we can stop remembering the acks below it. It uses the floor from the previous
+// call, because the server may not have saved the newest one to disk yet.
 func (m *member) askSettled() {
 	i, err := m.b.consumerInfo(m.b.ctx, m.entry.shard, m.consumer)
 	m.mu.Lock()

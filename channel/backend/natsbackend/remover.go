@@ -13,10 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// DeleteIf "fences" a log, that is, seals it temporarily, while it checks whether the log is empty. The catalog entry remembers
-// the state to restore. The subjects of the log and its side logs are removed, and checkLive keeps them from being added back.
-// Deleting the log and lifting the fence both compare-and-swap the entry, so only one of them succeeds. After the fence is
-// lifted, the next publish to each subject adds it again.
+// While DeleteIf checks that a log is empty, it blocks writes by removing the subjects of the log and its side logs. This block is called
+// a fence. It is recorded in the catalog, so that nobody adds the subjects back (checkLive). A deletion cannot race with lifting the
+// fence, because both compare-and-swap the catalog entry. Once the fence is lifted, publishers add the subjects again.
 
 var _ backend.Remover = (*Backend)(nil)
 

@@ -14,9 +14,8 @@ const (
 	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// Changing a stream's subjects is expensive, because the server compares them with the subjects of all other streams. So a
-	// change first waits for logs that are still being created, to add their subjects too. With n such logs, it waits at most
-	// gatherLimit * (1 + n/gatherMany).
+	// New subjects are added to a stream in batches, because the server checks each update against all other streams. While n logs are
+	// being created, an update waits for them for at most gatherLimit * (1 + n/gatherMany).
 	gatherLimit = time.Second
 	gatherMany  = 1000
 	// askTries is how many attempts ask() may make within one request's timeout.

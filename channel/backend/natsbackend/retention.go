@@ -33,12 +33,12 @@ var (
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 
-// trims reports whether this process, rather than the server, must remove acked records. That is so for replicated streams (see
-// the top of this file). Sidestep's own store is exempt, because natsserver.Barriers makes removal by the server safe.
+// trims reports whether we must delete acked records ourselves. Leaving that to NATS is unsafe for replicated streams (see the top of this
+// file), except on servers that Sidestep deploys, which use natsserver.Barriers.
 func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
 
-// setRetention sets the retention policy in config for a replicated stream; stream is nil if it is new. An existing stream keeps
-// its policy unless convert is true and all its replicas are up to date.
+// setRetention fills in the retention policy of a replicated stream; pass a nil stream for a new one. Pass convert=true to change an
+// existing stream's policy. That change is put off while any replica lags.
 func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig, stream jetstream.Stream, convert bool) (err error) {
 	if !s.b.config.trims() {
 		return nil
@@ -157,9 +157,8 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 	return err
 }
 
-// Downgrade prepares a rollback to a release with stored format 5 or earlier, by converting replicated streams to interest
-// retention. The streams keep that retention for an hour, and then for as long as such a release runs. If Downgrade returns
-// ErrUnavailable, as when a node is down, call it again.
+// Downgrade prepares a rollback to a release with storage format 5 or earlier. Those releases need interest retention, so it converts the
+// replicated streams. They stay converted for an hour, or as long as such a release runs. Retry on ErrUnavailable.
 func (b *Backend) Downgrade(ctx context.Context) error {
 	if !b.config.trims() {
 		return nil

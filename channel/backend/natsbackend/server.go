@@ -58,9 +58,9 @@ type Server struct {
 	// stopSharing stops the batching of fsyncs on the current server. It needs no lock, as starts and shutdown never overlap.
 	stopSharing func()
 
-	// shards has one lock per stream. It keeps a stream update from overlapping with another update, or with the creation of a consumer,
-	// during which the server reads the stream's configuration unlocked. In-process locks suffice, as all clients are in this process. The
-	// Once below lets only the first client clear the leases left by the previous process.
+	// shards has one lock per stream. A stream update must not overlap with another update, or with creating a consumer, which reads the
+	// stream's configuration without locking. A mutex is enough, as all clients are in this process. The sync.Once clears the previous
+	// process's leases when the first client connects.
 	shards [shardCount]sync.RWMutex
 	fresh  sync.Once
 	late   *lateLogs

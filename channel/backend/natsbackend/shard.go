@@ -52,7 +52,7 @@ type shard struct {
 type change struct {
 	subject string
 	add     bool
-	// still is an optional precondition, checked after the subject list is locked. An error from it fails the change.
+	// still, if set, checks under the stream's lock that the change is still wanted. Its error fails the change.
 	still func(context.Context) error
 	late  bool // the subject is being added lazily, for the log's first record
 	quiet bool // the log expects few records; see backend.Log.Quiet
@@ -66,8 +66,8 @@ func (s *shard) add(ctx context.Context, subject string) error {
 	return s.change(ctx, &change{subject: subject, add: true, done: make(chan error, 1)})
 }
 
-// addLate adds a log's subject when its first record is published. Once the subject list is locked, it rechecks the log and fails
-// if the log was sealed or deleted.
+// addLate adds a log's subject to the stream on the log's first publish. It fails if the log was sealed or deleted meanwhile, which it
+// checks under the stream's lock.
 func (s *shard) addLate(ctx context.Context, e entry) error {
 	still := func(ctx context.Context) error { return s.b.checkLive(ctx, e) }
 	return s.change(ctx, &change{subject: e.subject, add: true, still: still, late: true, quiet: s.b.late.isQuiet(e.Incarnation), done: make(chan error, 1)})
@@ -276,18 +276,17 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	return err
 }
 
-// Changing a stream's subject list is expensive, so a change for one log also adds the subjects of logs that may need them later. In one
-// change, a list of n subjects may grow to min(othersTimes*n, maxOthers), or by a quarter if that is more. othersWithin limits the time
-// spent checking that those logs still accept records.
+// Updating a stream's subjects is expensive, so each update also adds subjects that other logs may need later. These constants limit how
+// many it adds, and the time spent choosing them. See addOthers.
 const (
 	othersTimes  = 4
 	maxOthers    = 400
 	othersWithin = time.Second
 )
 
-// addOthers adds the subjects of the shard's other live logs to the given set, to save later updates of the stream. Logs that expect few
-// records are included only if the flag is true. This cannot reopen a sealed or deleted log: such a log is marked in the catalog before
-// its subject is removed, and we check that mark while the caller has the subject list locked.
+// addOthers saves future stream updates by adding other logs' subjects to this one. Logs that expect few records are added only if quiet
+// is true. The caller must hold the stream's lock. Sealed or deleted logs are never reopened, because they are marked in the catalog
+// before their subject is removed.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
 	limit := max(min(othersTimes*n, maxOthers), n+n/4)
@@ -310,8 +309,8 @@ func (b *Backend) stillTakes(ctx context.Context, e entry) bool {
 	return b.checkLive(ctx, e) == nil
 }
 
-// The catalog records every stream that has been created, so that a missing stream is not silently recreated. The server may only
-// have skipped it at startup (docs/design/jetstream.md), and recreating it would drop records that can be recovered.
+// A missing stream must not be silently recreated: the server may only have failed to load it, and recreating it would destroy recoverable
+// records (docs/design/jetstream.md). So the catalog remembers which streams were created.
 
 // errGone means that a stream was created earlier but is now missing.
 var errGone = fmt.Errorf("it is not made anew by itself: %w", backend.ErrUnavailable)
@@ -355,9 +354,8 @@ func (s *shard) note(ctx context.Context) error {
 	return err
 }
 
-// outdated reports whether a stream's configuration needs an update, for one of three reasons. It lacks TTL support (it predates
-// server 2.11), its size limits differ from ours, or it has limits retention although we expect the server to remove acked
-// records.
+// outdated reports whether a stream's configuration needs an update: to enable message TTLs after a server upgrade, to apply our size
+// limits, or to let the server remove acked records again.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.supportsTTL.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||

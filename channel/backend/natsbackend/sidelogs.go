@@ -14,15 +14,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log is stored like any log, except that its catalog entry is filed under its main log and names that log's incarnation.
-//
-// Creating a side log can race with deleting its main log. The creator checks the main log before and after, and the deleter
-// marks the main log before it lists the side logs, so at least one of them notices the other.
+// A side log is stored like any log, but its catalog entry refers to its main log's unique ID. Creating a side log can race with deleting
+// the main log. The deleter marks the main log first, and then lists its side logs. The creator checks for that mark both before and after
+// creating. So at least one of them notices the other.
 
 // sideLogs caches the catalog's entries of all side logs, so that listing them again reads only
 // newer entries.
 type sideLogs struct {
-	// doubt makes the next listing discard the cache. It is set when the broker may have been replaced or have lost entries.
+	// doubt marks the cache as stale, because the broker may have been replaced or lost data. The next listing rebuilds it.
 	doubt atomic.Bool
 
 	// turn is the lock held while the catalog is read. It is a channel so that waiting can be canceled, as a read may take seconds.
@@ -68,7 +67,8 @@ func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]str
 	}
 	defer s.unlock()
 	began := time.Now()
-	// Discard a suspect or old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.
+	// Rebuild the cache if it is flagged as stale or is too old. The catalog's tombstones expire after forgetAfter, so an incremental
+	// update could miss a deletion.
 	if s.doubt.Swap(false) || began.Sub(s.read) > forgetAfter/2 {
 		s.all, s.byLog, s.seen = make(map[string]entry), make(map[string][]string), 0
 	}

@@ -26,9 +26,9 @@ import (
 const (
 	// spreadPoll is how often the list of processes is read.
 	spreadPoll = 2 * time.Second
-	// otherTurns is how many polls we leave a partition's lease to the process that it is assigned to, before we try to take it.
+	// otherTurns is how many polls we wait for a partition's assigned process to take the lead, before we try ourselves.
 	otherTurns = 10
-	// standInFor is the minimum time that a process leads a partition after the assigned process has failed to take the lease.
+	// standInFor is the minimum time that we keep a partition that we took over because its assigned process did not claim it.
 	standInFor = 2 * time.Second
 	// yieldWait is how long a leader waits for outstanding acks before handing over its partition. If the acks do not come, the
 	// leader keeps the partition and tries again after yieldAgain.
@@ -52,7 +52,7 @@ type spread struct {
 	stop    context.CancelFunc
 }
 
-// share is the state from which a subscriber decides whether to lead its partition or leave it to another process.
+// share is one subscriber's state for balancing partitions across processes. It decides whether this subscriber should lead its partition.
 type share struct {
 	of        *spreads
 	key       string // key in spreads.all; empty for a side log
@@ -63,8 +63,8 @@ type share struct {
 	keepUntil time.Time // earliest time to yield the lease
 }
 
-// join registers a subscriber to one partition of an ordered log, and announces this process to the others that share the log.
-// Partition 0 triggers no announcement, because it may be the only partition, and then there is nothing to share.
+// join registers a subscriber to one partition of an ordered log. It announces this process, so that partitions can be balanced across
+// processes. Partition 0 skips the announcement, because a log with one partition needs no balancing.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok {
@@ -131,7 +131,7 @@ func (h *share) isOthers() bool {
 	return (*there)[(one.first+h.partition)%len(*there)] != h.self
 }
 
-// leavesToOther reports whether to skip this attempt to acquire the lease, so that the partition's assigned process can take it.
+// leavesToOther reports whether to hold off from leading a partition, to give the process assigned to it the first chance.
 func (h *share) leavesToOther() bool {
 	others := h.isOthers()
 	if h.left++; h.left < otherTurns && others {
@@ -141,9 +141,8 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether we should hand a partition that we lead to the process that it is assigned to. If we took over because that
-// process did not respond, we keep the partition for a minimum time (standInFor). Otherwise we would hand it straight back, and nobody
-// would deliver its records.
+// mayYield reports whether to hand a partition that we lead to its assigned process. After standing in for an unresponsive process, we
+// keep the partition for at least standInFor, so that its records get delivered.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)
@@ -154,7 +153,7 @@ func (h *share) mayYield() bool {
 // run announces this process and reads the list of processes, until ctx ends.
 func (s *spread) run(ctx context.Context) {
 	for {
-		// The error can be ignored: a process that is missing from the list is just assigned no partition.
+		// Ignore the error. If our announcement fails, the other processes just take our share of the partitions.
 		_ = s.lease.acquire(ctx)
 		if there, err := s.processes(ctx); err == nil {
 			s.there.Store(&there)

@@ -75,7 +75,7 @@ func (b *Backend) divide(streams int) error {
 		return nil
 	}
 	b.maxBytes = (c.MaxBytes - catalogBytes(c.MaxBytes)) / int64(streams)
-	// Each stream must fit several records, because acking one record can require storing another first.
+	// Each stream must fit several records. An event is acked only after its reply is stored, so both need room at once.
 	if minBytes := 4 * b.nc.MaxPayload(); b.maxBytes < minBytes {
 		return fmt.Errorf("maxBytes leaves %d bytes for each of %d streams, and %d are needed, four times the server's max_payload: "+
 			"allow more, or have fewer streams: %w", b.maxBytes, streams, minBytes, backend.ErrUnavailable)

@@ -55,7 +55,7 @@ type member struct {
 	waiting    int    // number of blocked Receive calls, plus one if resting is set
 	resting    func() // the function passed to Rest, or nil
 	verifying  bool   // a check that the consumer still exists is in flight
-	// unproven is when the inbox was created, or zero once a message has arrived there and shown that the consumer exists.
+	// unproven is when we began waiting for the consumer's first message, which proves that it exists. It is zero once that has arrived.
 	unproven time.Time
 	order    *order // nil unless the log is ordered
 	address  string // set by the first call to Address
@@ -143,8 +143,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	return m, nil
 }
 
-// findConsumer checks that the group's consumer exists. It returns ErrLost if the consumer is lost, or if the server has lost its
-// data since the log's entry was read.
+// findConsumer checks that the group's consumer exists. It returns ErrLost if the server has lost the consumer or the whole log.
 func (m *member) findConsumer(ctx context.Context) error {
 	_, err := m.b.groupInfo(ctx, &m.entry, m.consumer, m.group)
 	if !errors.Is(err, backend.ErrNotFound) {
@@ -465,8 +464,7 @@ func (m *member) reconnected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forget()
-	// Switch to a new inbox, so that the broker drops our old pull requests. Together with the new requests, they would exceed
-	// the window.
+	// Cancel our old pull requests by switching to a new inbox. Old and new requests together could exceed our limit of unacked records.
 	m.b.rejoin(m)
 	m.ask()
 }

@@ -28,8 +28,8 @@ import (
 // still keeps its order, because the leader waits until it has received every unacked record (see order.recover).
 
 const (
-	// largeLog is the size in bytes from which a log's acked records are purged at every opportunity. Smaller logs are purged
-	// less often, because a purge makes every consumer recount its backlog.
+	// largeLog is the size in bytes above which every cleanup round purges a log's acked records. Smaller logs wait longer, because each
+	// purge makes all consumers recount their backlog.
 	largeLog = 256 << 10
 	// listPause is how long trimOnce sleeps for each consumer that it listed, to limit the load on the servers.
 	listPause = 2 * time.Millisecond
@@ -59,7 +59,7 @@ type trimmedLog struct {
 	side          *entry // nil unless the log is a side log
 }
 
-// acked remembers an ack, because the server does not report which records above the ack floor are acked.
+// acked remembers an ack so that its record can be removed. The server cannot tell us which records were acked out of order.
 func (t *trimState) acked(consumer string, m *metadata) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,7 +69,7 @@ func (t *trimState) acked(consumer string, m *metadata) {
 	if t.acks[consumer] == nil {
 		t.acks[consumer] = make(map[uint64]localAck)
 	}
-	// Bound the memory used. If an ack is not remembered, its record is just removed later, when the ack floor passes it.
+	// Cap the memory used. Forgetting an ack only delays the record's removal until all earlier records are acked too.
 	if acks := t.acks[consumer]; len(acks) < maxRecentAcks {
 		acks[m.sequence] = localAck{m.stored.UnixNano(), time.Now().UnixNano()}
 	}
@@ -97,8 +97,8 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns the records that were acked out of order (above the ack floor) and that none of the given readers still
-// needs. It considers only acks that this process sent before the given time.
+// stragglers returns records that all the given consumers have acked, but that a purge cannot reach because an earlier record is unacked.
+// It knows only this process's acks, and uses those sent before the given time.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,8 +136,8 @@ func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstr
 	return readers
 }
 
-// lowestFloor returns the lowest ack floor of the readers, capped at the stream's last sequence. The caller must fetch that
-// sequence before listing the consumers, because later records may be for a consumer that is not in the list.
+// lowestFloor returns the sequence up to which all the given consumers have acked, but at most the stream's last sequence. Read that last
+// sequence before listing the consumers: newer records may be needed by a consumer created after the listing.
 func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	for _, c := range readers {
 		last = min(last, ackFloor(c))
@@ -224,8 +224,8 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	return nil
 }
 
-// trimLog removes a log's acked records. It uses the lower of the ack floors seen by this call and the previous call, so that one
-// wrong response during an election cannot lose records.
+// trimLog removes a log's acked records. A record must show as acked in two consecutive calls, so that one wrong response during an
+// election cannot lose it.
 func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
 	t, state := &s.trim, &stream.State
 	busy, usual, _ := s.b.trimPauses()
@@ -280,9 +280,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	return now, nil
 }
 
-// isStalled reports whether a consumer has unacked records but no recent delivery. Purging such a consumer's log is unsafe: a
-// NATS node that becomes the consumer's leader during the purge would forget the unacked records. NATS does not have this fault
-// if there was a recent delivery.
+// isStalled reports whether a consumer has unacked records but no recent delivery. In that state a NATS bug makes purging unsafe: a leader
+// elected during the purge forgets the unacked records.
 func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
 	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
 }
@@ -316,7 +315,7 @@ func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge 
 		return first.sequence - 1, nil
 	}
 	defer s.touch()
-	// Leave time for only one attempt. A retry could coincide with a leader election, when purging is unsafe (see isStalled).
+	// Use a timeout too short for a retry. A retried purge could run during a leader election, and make NATS forget unacked records.
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries)
 	defer cancel()
 	return floor, s.request(ctx, "STREAM.PURGE", fields{"filter": subject, "seq": floor + 1}, nil)

@@ -14,7 +14,7 @@ import (
 // JetStream reports the bytes per stream and the records per log, but not the bytes per log. We therefore divide a stream's bytes
 // among namespaces by record count and sampled record size. A stream with records of only one namespace needs no sampling.
 
-// delivered is the pseudo-namespace of logs that keep delivered events, which count against no quota.
+// delivered is a fake namespace for the logs that keep already delivered events, so that they count against nobody's quota.
 const delivered = "//"
 
 // samples is how many records of a log are read to estimate its mean record size.
@@ -150,7 +150,7 @@ type owners struct {
 // readOwners reads the catalog entries that were written since readOwners last ran.
 func (b *Backend) readOwners() error {
 	o := &b.quota.owners
-	// Discard an old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.
+	// Rebuild an old cache. The catalog's tombstones expire after forgetAfter, so an incremental update could miss a deletion.
 	if time.Since(o.read) > forgetAfter/2 {
 		*o = owners{of: make(map[string]string), read: time.Now()}
 	}

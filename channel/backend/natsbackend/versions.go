@@ -11,9 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Servers before 2.11 silently ignore message TTLs, so a dead process's leases and our filler messages would never expire. Such a
-// server drops AllowMsgTTL from a stream's configuration, which is how we recognize it. In a cluster of mixed versions, the
-// result can differ from one request to the next.
+// NATS before 2.11 silently ignores message TTLs, so leases and dummy messages would never expire. We detect such a server because it
+// drops AllowMsgTTL from a stream's configuration. In a mixed-version cluster, this check can give different results each time.
 
 // errNoTTL means that the server ignores message TTLs.
 var errNoTTL = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
@@ -104,9 +103,8 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	return 0
 }
 
-// watchedLeases remembers when other processes' leases are due to expire. A lease counts as expired only after we have seen it unrenewed
-// for a full TTL. A subscription that trims or moves a log does not live that long, so it saves the deadline here for the next
-// subscription.
+// watchedLeases keeps our timers for other processes' leases running across subscriptions. We treat a lease as expired only after watching
+// it go unrenewed for a full TTL. Short-lived subscriptions, such as those that move a log, would never get that far on their own.
 type watchedLeases struct{ bySubject sync.Map }
 
 // watchedFor is how long a lease is remembered if nobody asks for it again.

@@ -43,7 +43,7 @@ type progress struct {
 }
 
 const (
-	// marker is the byte that tags a subject whose message has its headers inside the payload. No real subject contains it.
+	// marker is added to a subject to signal that the payload starts with headers. No real subject contains this byte.
 	marker = '|'
 	// maxLine is the maximum length of a protocol line (the server's default max_control_line is 4 KiB). wireRead is the smallest
 	// buffer that Read uses.

@@ -25,11 +25,11 @@ type Group struct {
 // Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
-	// Purpose names the side log of To that receives the records of From.Log. If it is "", they go to To.Log itself. In that case
-	// To.Log must have been created for this move, and must not be read until the move is done.
+	// Purpose selects the destination group's side log that receives the main log's records. With "", they go to To.Log itself, which must
+	// be new and must not be read until the move is done.
 	Purpose string
-	// Growing means that From.Log still receives new records, which are not meant for this group. Only the records stored before the first
-	// record was moved are then moved. Later records are just acked. If Growing is set, Purpose must be "".
+	// Growing means that the source log keeps receiving records that are not meant for this group. Records stored after the move began are
+	// acked instead of moved. Growing requires an empty Purpose.
 	Growing bool
 }
 

@@ -86,7 +86,7 @@ func compare(a, b backend.Position) int {
 
 // Options configures Carry.
 type Options struct {
-	// Only selects the records to move. If it is nil, Carry moves the records present at the time of the call, limited by Options.Most.
+	// Only lists the positions of the records to move. Nil means all records present when Carry is called, up to Options.Most.
 	Only map[backend.Position]bool
 	Most int64 // maximum number of records; 0 means no limit
 	// AtOnce is how many records are moved concurrently. With 0 they are moved one at a time, in order.
@@ -164,8 +164,8 @@ func (c *Carrier) Carry(
 	}
 	atOnce := max(1, o.AtOnce)
 	if c.member == nil {
-		// Allow the whole backlog to be unacked at once, because the records that we skip stay unacked until Close. Nacking them would not
-		// help: the broker would send them straight back to us.
+		// Records that we skip stay unacked until Close, so the limit on unacked records must cover the whole backlog. We cannot nack
+		// them: the broker would send them straight back.
 		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
 		if err != nil {
 			return ignoreGone(err)

@@ -22,9 +22,9 @@ type Config struct {
 	// Copying is called before a record is copied to another backend, which treats it as newly stored. If Copying fails, the copy
 	// is retried later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left is a callback that asks the broker whether a log is moving, or has moved, away from the named backend. It must already return
-	// true by the time the log is sealed there. It is needed only if processes move logs without coordinating. Setting it also makes
-	// Backend.Step seal each side log before checking that the side log is empty and deleting it.
+	// Left asks the broker whether a log has begun to move off the named backend. It must return true before the log is sealed there. Set
+	// it only if processes move logs without coordinating. Backend.Step then also blocks writes to each side log before checking that it
+	// is empty and deleting it.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -191,9 +191,9 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold returns the backends of a log (its placement), and counts the caller as a publish in flight. The caller must decrement that count
-// when done. A move waits for these publishes (see Joined). Otherwise the log could move away and back during a slow Publish, whose record
-// could then overtake older records on another backend.
+// hold returns which backends store a log, and increments the result's publisher count. The caller must decrement it when done. A move
+// waits for that count to reach zero (see Joined). Without that wait, the log could move away and back during a slow Publish, and records
+// could be reordered.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()
@@ -216,7 +216,7 @@ func (b *Backend) hold(log string) *placed {
 	return p
 }
 
-// held reports whether a Publish is still using an earlier placement of the log. b.mu must be held.
+// held reports whether a Publish that began before the log's backends last changed is still running. The caller must hold b.mu.
 func (b *Backend) held(log string) bool {
 	return slices.ContainsFunc(b.former[log], func(p *placed) bool { return p.publishers.Load() > 0 })
 }

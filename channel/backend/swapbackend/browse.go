@@ -54,8 +54,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the backends that a browse has already finished if it resumes at the given position. Backends are browsed oldest
-// first. It fails if any of the log's backends does not support browsing.
+// membersBefore returns the backends to skip when Browse resumes: those older than the backend that the position refers to. It fails if
+// any of the log's backends cannot browse.
 func (b *Backend) membersBefore(ctx context.Context, log, group string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

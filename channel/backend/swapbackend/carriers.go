@@ -7,14 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long an unfinished copy operation stays subscribed while it waits for the next call of Step. After that, its
-// records go back to the broker, because the call may never come: the paused group may have been resumed, or the channel deleted.
+// idleLimit is how long a copy to a new backend keeps its subscription while waiting to be continued. That may never happen, for example
+// if the channel is deleted. Closing the subscription returns its records to the broker.
 const idleLimit = 30 * time.Second
 
 // source identifies a group, on one backend, whose records are being copied to another backend.
 type source struct{ member, log, group string }
 
-// idleCarriers keeps the records.Carrier of each unfinished copy subscribed between calls to Step.
+// idleCarriers keeps the subscriptions that copy records to a new backend open between the steps of a migration.
 type idleCarriers struct{ bySource sync.Map }
 
 type idleCarrier struct {
@@ -32,7 +32,8 @@ func (all *idleCarriers) take(from source) *records.Carrier {
 	return new(records.Carrier)
 }
 
-// leave saves a carrier for reuse, and closes it after idleLimit. If closing fails, the broker eventually redelivers its records.
+// leave keeps a copy job's subscription open for reuse, for up to idleLimit. An error in closing it is ignored, because the broker
+// eventually redelivers unacked records.
 func (all *idleCarriers) leave(from source, c *records.Carrier) {
 	idle := &idleCarrier{Carrier: c}
 	idle.limit = time.AfterFunc(idleLimit, func() {

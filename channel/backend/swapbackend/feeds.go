@@ -12,7 +12,7 @@ import (
 
 // A subscription has one feed (an underlying subscription) per backend. This file opens and closes feeds as the log moves.
 
-// follow starts updating the subscription to the log's current placement, in the background. b.mu must be held.
+// follow switches the subscription, in the background, to the backends that now hold its log. The caller must hold b.mu.
 func (s *subscription) follow() {
 	s.stale.Store(true)
 	if !s.closed && !s.over.Load() && s.adapting.CompareAndSwap(false, true) {
@@ -101,9 +101,8 @@ func (s *subscription) aside() bool { return isAside(s.log) }
 // isAside reports whether log is a side log other than a partition.
 func isAside(log string) bool { return backend.MainLog(log) != log && !backend.IsPartition(log) }
 
-// open returns the underlying subscription on the named backend, subscribing if necessary. Pass former=true if the log has moved away from
-// that backend. If the group is missing there, open then returns nil, nil: the group was created after the move, so that backend has no
-// records for it.
+// open returns the subscription on the named backend, subscribing if necessary. Pass former=true for a backend that the log has left. A
+// group created after the move does not exist there and has nothing to read, so open returns nil, nil.
 func (s *subscription) open(ctx context.Context, member string, former bool) (*feed, error) {
 	for _, f := range *s.feeds.Load() {
 		if f.member == member {
@@ -188,7 +187,7 @@ func (s *subscription) pump(r *reading, f *feed) {
 		case r.ctx.Err() != nil && err != nil:
 			return
 		case err != nil:
-			// Report the error, unless it comes from the backend that the log is leaving. The move may have deleted the log there.
+			// Ignore errors from the log's old backend. The migration may already have deleted the log there.
 			if f != r.feeds[0] && !s.leaves(f) {
 				r.fail(fmt.Errorf("receive from backend %s: %w", f.member, err))
 			}

@@ -51,7 +51,7 @@ func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to s
 	return p, nil
 }
 
-// same reports whether the backends have the same incarnation of the log, which means that they connect to the same broker.
+// same reports whether the named backends are really one broker. They are if all return the same unique ID for the log.
 func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (bool, error) {
 	var first backend.Incarnation
 	for i, name := range members {
@@ -72,8 +72,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release deletes the log from the oldest backend that it has left, once all records there are acked. It returns p without that backend.
-// Side logs are moved first, because an ordered log's reader may need an entire side log before it can ack anything.
+// release deletes a moved log from its oldest former backend once it is drained there, and returns p without that backend. It moves the
+// side logs first, because an ordered log may not drain until its reader has seen a whole side log.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(backend.ConfirmEmpty(ctx), l.Name, oldest); err != nil || !carried {
@@ -93,7 +93,8 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	return p, nil
 }
 
-// deleteFormer deletes a drained log from a backend that it has left, unless another process has since created a side log there.
+// deleteFormer deletes a drained log from its old backend. It refuses if another process has meanwhile created a side log there, whose
+// records would be lost.
 func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
 	if b.hasLeft == nil {
 		return true, b.Forget(ctx, log, member)

@@ -41,7 +41,7 @@ func (p Place) takers() []string {
 	return []string{p.Home, p.Next}
 }
 
-// read returns the backends to receive from. For an ordered log that is only the oldest.
+// read returns the backends to receive from. To keep its order, an ordered log is read only from the oldest backend.
 func (p Place) read() []string {
 	if p.Ordered {
 		return p.All()[:1]
@@ -70,8 +70,8 @@ func (p Place) Equal(q Place) bool {
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check returns an error if p names a backend twice, or names an unknown backend. As an exception, an unordered log may name an unknown
-// backend that it has moved away from (p.Former): the records there have to wait, but they block no others.
+// check rejects duplicate or unknown backend names. An unordered log's former backend may be unknown, because the records stuck there do
+// not block newer ones.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

@@ -13,7 +13,7 @@ type reading struct {
 	ctx   context.Context // canceled when this reading is replaced or the subscription is closed
 	end   context.CancelFunc
 
-	// With several feeds, each has a goroutine that sends the feed's deliveries to the out channel.
+	// When reading from several backends, one goroutine per backend forwards its deliveries to the "out" channel.
 	running sync.WaitGroup
 	out     chan *backend.Delivery
 	failing sync.Once

@@ -9,11 +9,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A stalled process can recreate a log on a backend that the log has left, because no broker can check and create atomically. Records
-// stored there would never be read. So after any call that may have created a log, Publish stores its record and then asks Config.Left
-// whether the log has moved. It succeeds only if not: no move has sealed the log yet, so any move will find the record.
+// A stalled process can accidentally recreate a log on its old backend, where nobody reads it any more. Checking first does not help, as
+// no broker can check and create atomically. So after a log may have been created, Publish stores its record and then asks Config.Left
+// whether a move has begun. If so, Publish fails. If not, any later move will find the record.
 
-// doubt tracks whether a log may have been recreated on a backend after moving away from it. The zero value means "maybe".
+// doubt tracks whether this process may have accidentally recreated a log on its old backend. The zero value means that a check is needed.
 type doubt struct {
 	begun, ended atomic.Int64 // started and finished operations that may have created the log
 	cleared      atomic.Int64 // greater than begun once Config.Left has ruled out a move
@@ -43,7 +43,7 @@ func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, er
 	return left, err
 }
 
-// EnsureLog creates the log's partitions. If the log has already moved away from this backend, the unwanted new copy is sealed.
+// EnsureLog creates the log's partitions. If that recreates a log that has moved to another backend, it blocks writes to the stray copy.
 func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	if m.b.hasLeft == nil || backend.MainLog(l.Name) != l.Name {
 		return m.ensurePartitions(ctx, l)
@@ -67,10 +67,10 @@ func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Inca
 	return is, nil
 }
 
-// confirm returns the final result of a publish that returned err. It turns a success into an error if the log may have moved
-// away from the backend, because the record may then be in a recreated copy that nobody reads.
+// confirm double-checks the result of a publish. If the log may have moved to another backend, the record could be in a leftover log that
+// nobody reads. A success then becomes an error.
 func (b *Backend) confirm(ctx context.Context, log, member string, err error) error {
-	// Another process may recreate the missing log, so make the next publish check whether the log has moved away.
+	// Another process could recreate the missing log here, even if it has moved to another backend. Make the next publish check for that.
 	if errors.Is(err, backend.ErrNotFound) && !isAside(log) {
 		d := b.doubtOf(log, member)
 		d.begun.Add(1)

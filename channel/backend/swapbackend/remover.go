@@ -25,8 +25,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll nests one DeleteIf call per backend, so that all backends reject new records for the log while the callback runs.
-// groups accumulates the groups seen so far, and found is true if any earlier backend has the log.
+// deleteOnAll calls DeleteIf recursively, once per backend, so that writes are blocked on all of them while drained() runs. The recursion
+// accumulates the log's groups, and whether any backend has the log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {

@@ -12,9 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// Records of a side log may not be due for days, and a move cannot wait for that. So they are copied to the log's new backend,
-// and then acked on the old one. A subscription copies the records that it receives from the old backend, and Step copies the
-// rest.
+// When a log moves to another backend, we cannot wait for its side logs to drain: their records may not be due for days. So those records
+// are copied over, and then acked on the old backend. Subscriptions copy the records that they receive, and Backend.Step copies the rest.
 
 // carryTime limits how long one Step copies records, so that the moves of other logs are not delayed.
 const carryTime = 500 * time.Millisecond
@@ -141,7 +140,8 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 		if main != log {
 			continue
 		}
-		// Some side logs stay empty, and act as a flag just by existing. Create these on the new backend now, as no copied record will.
+		// Side logs are normally created on the new backend by the first copied record. A flag log is always empty (only its existence
+		// matters), so create it now.
 		if strings.HasPrefix(purpose, backend.FlagPrefix) {
 			if err := b.ensureAtHome(ctx, side); err != nil {
 				return false, err
@@ -167,9 +167,8 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 	return done, nil
 }
 
-// CarryHeld moves a paused group's records from the log's oldest former backend into a side log on the current backend. Without
-// this the log could never finish moving, because nobody reads a paused group. One call works for up to carryTime. Ordered logs
-// are skipped, because the side log would not keep their order.
+// CarryHeld lets a log finish moving to a new backend although one of its groups is paused. Nobody reads that group's records, so it moves
+// them to a side log on the new backend, for up to carryTime per call. It skips ordered logs, whose order would be lost.
 func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error {
 	p := b.Place(l.Name)
 	if l.Ordered || len(p.Former) == 0 {
@@ -184,7 +183,7 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 	return err
 }
 
-// carryOne moves a group's records from a source into a side log for up to carryTime, and returns how many remain.
+// carryOne moves records from an old backend to the named side log. It stops after carryTime, and returns how many records remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
 	// Copy an ordered side log concurrently, as only the order within each key matters. Other side logs are copied one record at

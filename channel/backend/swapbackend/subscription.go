@@ -57,7 +57,7 @@ type subscription struct {
 type feed struct {
 	member string
 	sub    backend.Subscription
-	// incarnation is the log's incarnation on this backend. It is nil until the first delivery.
+	// incarnation is the log's unique ID on this backend, used to route acks here. It is nil until the first delivery.
 	incarnation atomic.Pointer[backend.Incarnation]
 	over        atomic.Bool // the log has left the backend, and was deleted there
 }
@@ -169,15 +169,15 @@ func (s *subscription) Rest(wake func()) bool {
 	if !f.Rest(s.wake) && s.takeResting() != nil {
 		return false
 	}
-	// Wake the caller at once if the log moved or the subscription ended meanwhile, because that wakeup may have been missed.
+	// The log may have moved, or the subscription ended, just before the callback was registered. Send the missed wakeup now.
 	if s.reading.Load() != r || s.ctx.Err() != nil || s.over.Load() {
 		s.rouse()
 	}
 	return true
 }
 
-// Term implements backend.Leader. The term is known only while the subscription reads from a single backend, as it always does
-// for an ordered log. A moving side log is read from several backends until its old copy is deleted.
+// Term implements backend.Leader. The term is unknown while the subscription reads from several backends during a move. That can happen to
+// a side log, but never to an ordered main log.
 func (s *subscription) Term() (term uint64, known bool) {
 	var from *feed
 	for _, f := range s.reading.Load().feeds {

@@ -48,8 +48,8 @@ type crashTrial struct {
 	t       *testing.T
 	Table   []*channel.Channel
 	History history.Source // may be nil
-	// Strikes selects the moments at which a process is killed. If Freeze is set, the process is frozen for that long instead.
-	// There is a moment before and after each write, numbered from 1. The next process starts after Outage.
+	// Strikes selects the moments at which a process is killed. Moments are numbered from 1, with one before and one after each write.
+	// Outage is the delay before the next process starts. A nonzero Freeze suspends the process for that long instead of killing it.
 	Strikes        map[int64]bool
 	Outage, Freeze time.Duration
 	Moments        atomic.Int64
@@ -109,8 +109,8 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	if wasStruck && o.Freeze > 0 {
 		o.byWoken[key] = time.Now()
 	}
-	// Tolerate a repeated call from a process that was killed or frozen. Also tolerate one at the same simulated instant as a frozen
-	// process's call, because the calls of that process and its replacement can arrive in either order.
+	// A killed or frozen process may legitimately repeat a call. A thawed process and its replacement can also call at the same simulated
+	// instant, in either order, so tolerate a repeat then too.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))

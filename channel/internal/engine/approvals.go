@@ -26,7 +26,7 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 
 func hasAnswer(e *event.Event) bool { return e.Get(notation.ChoiceAttribute) != "" }
 
-// forwardsSendersAnswer reports whether e, which s passes to a Broker, may still carry an approval decision written by its sender.
+// forwardsSendersAnswer reports whether s may be passing a Broker an approval decision that the event's sender forged.
 func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
 	if !flow.ContextIn(e).Run.SenderAnswer || isTriggerOf(s, broker) {
 		return false
@@ -35,8 +35,8 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes of e to restore when the nested flow called by s ends. If that flow asks for an approval,
-// e's earlier approval decision is left out.
+// carriedPast returns the attributes of e to save while s calls a nested flow, and to restore afterwards. If the nested flow asks for a
+// new approval, e's old approval decision is not saved.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)

@@ -21,8 +21,8 @@ const (
 	shareTimeout = 3 * time.Second
 	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly replaces maxBehindPause until the event is as old as behindEarly. Frequent retries give an up-to-date process more
-	// chances to receive the event. Longer pauses would also create new retry side logs, which other processes need seconds to discover.
+	// behindPauseEarly is a lower backoff cap, for events younger than behindEarly. Each retry is a chance for a process with the newer
+	// flow version to get the event. Longer pauses would also need new retry side logs, which other processes take seconds to discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
@@ -57,7 +57,8 @@ func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel,
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
 		wanted := want(s.Channel, s.Subscription)
-		// Selecting a Parallel's filters also selects its branches, which have a version history of their own.
+		// A Parallel's branches are versioned separately from its filters. If the caller selected a filter, release the branches' versions
+		// too.
 		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil {
 			wanted = wanted || slices.ContainsFunc(first.Subscriptions, func(filter *flow.Subscription) bool { return want(first, filter) })
 		}
@@ -89,8 +90,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// IsNewer uses the record's timestamp to date a step list that it does not know. But when an edit moves a record to step 0, the record
-	// lists only its remaining steps. Omit the timestamp then, or that partial list would look like a newer version.
+	// A flow version is a list of steps, and IsNewer judges an unknown list by the record's timestamp. A record that an edit moved back to
+	// step 0 lists only its remaining steps. That list must not pass for a newer version, so give IsNewer no timestamp for it.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due
@@ -109,7 +110,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {
 		pause = sidelog.NextPause(left)
 	}
-	// Do not requeue a redelivered workflow record: the record is needed to find the calls that its run completed before a crash.
+	// A redelivered workflow record must wait in memory, not move to a side log. The run needs this very record to look up the calls that
+	// it completed before a crash.
 	stays := s.Workflow != nil && t.in.view().Origin().Again
 	return waitFor(action{wait: max(pause, time.Until(at.Tried.NotBefore)), stuck: true, stays: stays})
 }

@@ -277,8 +277,8 @@ func (t *task) fanOut() flow.Ending {
 // hasLeftTable reports whether the runner's subscription has been removed from the current table.
 func (r *runner) hasLeftTable() bool { return r.eng.Tables.Current().Step(r.uid) == nil }
 
-// triggers returns the Triggers named in the record's header, even if their filters have since changed. Without that header, it
-// returns the Triggers that match the event now.
+// triggers returns the Triggers that should receive a Broker's record. Normally they were chosen when the record was stored, and are named
+// in a header. If that header is missing, the current filters decide.
 func (in *input) triggers() (wanted []*flow.Step) {
 	v := in.r.eng.Tables.Hold()
 	defer v.Release()
@@ -328,9 +328,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog is called when an event can no longer wait in memory. It reports whether to move the event from the Broker's log to its
-// Trigger's own log. Otherwise the Broker's record would be redelivered, and the other Triggers would get the event twice. toOwnLog
-// returns true at most once per task.
+// toOwnLog reports whether an event that can no longer wait in memory should move from the Broker's log to its Trigger's own log. Moving
+// avoids a redelivery of the Broker's record, which would reach the other Triggers a second time. It returns true at most once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false

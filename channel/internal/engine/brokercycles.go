@@ -13,8 +13,8 @@ import (
 // This file detects reply loops: Triggers whose answers trigger each other endlessly.
 
 const (
-	// Once an event has returned to its Broker cycleNoteDepth times, we start recording the Triggers that answer it. At
-	// cycleReportDepth, all Triggers in the loop have been seen, and the loop is reported.
+	// These depths count how often an event has returned to its Broker. From cycleNoteDepth on, we collect the names of the Triggers that
+	// answer the event. At cycleReportDepth, we report those Triggers as a loop.
 	cycleNoteDepth   = 32
 	cycleReportDepth = 64
 	// cycleForgetAfter is how long an idle loop is remembered. A loop that resumes after that is reported again.
@@ -38,7 +38,7 @@ type cycle struct {
 	reported bool
 }
 
-// cycleBroker returns the log of the Broker that s replies to. s is a Trigger's step, or ends a Sequence that a Trigger feeds.
+// cycleBroker returns the log of the Broker that gets the answers of s, a Trigger's subscriber or the end of its Sequence.
 func cycleBroker(s *flow.Step) string {
 	if of := s.Channel.Trigger; of != nil {
 		return of.Broker

@@ -38,8 +38,8 @@ type answerer struct {
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
-		// If a change to the flow made this step the last one, the answer's data may exist only on local disk. Move it to the
-		// payload store.
+		// The caller reads large data from the payload store, so move the data there. It is only on local disk if it was buffered for a
+		// next step that a flow edit has since removed.
 		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) {
 			reply, _ = an.out.rehome(s.Channel, reply) // ignore the error: storeAnswer tries again
 		}
@@ -91,8 +91,8 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	if caller.Workflow { // always wake a calling workflow run: Hand may have given the answer to a stale copy of that run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
-	// Store the answer if no waiting request took it, or if the client chose its own token and so may fetch the answer again. Also store
-	// an answer with a payload, so that the client can fetch it later if the waiting request fails to read the payload.
+	// Store the answer whenever the client may ask for it later: no waiting request took it, or the client chose its own token for
+	// fetching it, or reading its payload may still fail.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}
@@ -111,8 +111,8 @@ func (an *answerer) storeEarly() {
 	}
 }
 
-// storeForRun tries once to store the answer for a calling workflow run, and returns an error if the payload store is down. The
-// answer cannot be deferred to a side log, because the task must wake the run afterwards.
+// storeForRun stores this flow's answer for the workflow run that called the flow. It tries once, and fails if the payload store is down.
+// Other answers can wait out an outage in a side log, but this one must be stored before the task wakes the run.
 func (an *answerer) storeForRun() error {
 	switch err := an.r.eng.Answers.PutOnce(an.r.work, an.owed); {
 	case err == nil:

@@ -21,9 +21,9 @@ import (
 //     redelivers the record and rebuilds queue or journal state that may be inconsistent.
 //   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// A step is paused after maxPanics panics, but every panicWeight successful events cancel out one panic. A single bad record could
-	// thus restart a busy subscription forever. So a step is also paused if it restarts maxPanics times in the period restartsWithin,
-	// regardless of successes.
+	// Two rules pause a step that keeps panicking. One is a count of maxPanics panics, where every panicWeight successes cancel one panic.
+	// The other is maxPanics restarts in the period restartsWithin. Without the second rule, one bad record could restart a busy
+	// subscription forever.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
@@ -54,7 +54,8 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns the reasons for pausing steps, by UID: the given map's entries, plus the pauses for panics. The map is not modified.
+// with returns the given map plus the steps that are paused because of panics. Both maps lead from a step's UID to the reason for its
+// pause. The argument is not modified.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -166,7 +167,8 @@ func (t *task) afterPanic(s *flow.Step, v any) action {
 	return t.route(s, RefusedAt("", 0, panics.ErrInternal))
 }
 
-// containRest is deferred by a task's goroutine. It recovers from panics that advanceContained does not cover, and acks nothing.
+// containRest is the last-resort panic handler of a task's goroutine, for code outside advanceContained. It must be deferred. It leaves
+// the record unacked.
 func (t *task) containRest() {
 	if v := recover(); v != nil {
 		t.caught(v)

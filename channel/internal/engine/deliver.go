@@ -138,8 +138,8 @@ func (t *task) wantsTurn(s *flow.Step) bool {
 	return paced && (s.Subscriber.Rate > 0 || s.Subscriber.MaxInFlightPerPod > 0) && !t.turn
 }
 
-// call sends the event to the step. If the reply or dead letter goes to a Broker, the task releases its view of the table during the
-// request. A new Trigger becomes ready only once older views are released, so a slow request would otherwise delay it.
+// call sends the event to the step. A new Trigger is not ready until all tasks have released their older routing tables. So a step that
+// sends replies or dead letters to a Broker releases its table during the request, which may be slow.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -420,7 +420,8 @@ func (snd *sender) takeReply(s *flow.Step, res egress.Result, to payload.Handed)
 	return res
 }
 
-// complete adds per-attempt URLs and headers to req. It returns the payload URL that replaces the data, or "" if the data is sent.
+// complete adds the URLs and headers that each attempt needs to req. If the target gets a download URL in place of the event's data,
+// complete returns that URL.
 func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (ref string, err error) {
 	eng := snd.r.eng
 	if req.Target.Reference && req.Event.Payload != nil {
@@ -435,8 +436,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	// This reply uses HTTP only because its destination has an EventPolicy. Send the run's identity along, so that the receiving
-	// dispatcher does not start a new run.
+	// An EventPolicy forces this internal reply to use HTTP. Send the run's identity, so that the receiver continues the same run.
 	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil):
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}

@@ -105,8 +105,8 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether a pending answer may have more steps to visit although s is the Sequence's last step. That happens if
-// the event follows another version of the Sequence.
+// answerSeeksRoute reports whether the answer of a Sequence's last step, s, may still have steps to visit. The event may be following
+// another version of the Sequence, in which s is not last.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
@@ -117,7 +117,8 @@ const (
 	editPoll = 200 * time.Millisecond
 )
 
-// mayLackEdit reports whether this process may have an outdated flow: the record is recent, and names a version unknown here.
+// mayLackEdit reports whether a flow edit may not have reached this process yet. The sign of that is a recent record with a flow version
+// that this process does not know.
 func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	if t.r.eng.Versions.InUse() {
 		return false // awaitVersion has already checked that the event's version is not newer than ours
@@ -135,8 +136,8 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. Pass true if s was called some time ago, as with a late
-// answer.
+// isAffectedByEdit reports whether the answer of s must be rerouted because the flow was edited. Set "earlier" if the call to s was made
+// some time ago, as when a step answers by callback.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
@@ -153,8 +154,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// If t.view is still the current table, there was normally no edit. That does not hold if s sends to a Broker, because task.call then
-	// replaces t.view with the current table after the call.
+	// Shortcut: if the task's table is still the current one, nothing was edited. The shortcut is wrong for a step that sends to a Broker,
+	// because task.call refreshes t.view after calling such a step.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -169,7 +170,7 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	// Check the version here too, because late answers and returns from nested flows have not been checked yet.
+	// Wait if our flow version is outdated. Answers from callbacks and nested flows have not had this check yet.
 	if o := t.awaitVersion(s); o.Verdict != Undecided {
 		return o
 	}
@@ -178,8 +179,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	// After a reordering, a redelivered event normally keeps the old step order. Disable that under per-key ordering, because the event
-	// could overtake older events that follow the new step order.
+	// If an edit has reordered the steps, a redelivered event normally sticks to the old order. It could then overtake older events that
+	// take the new order. So where a key's order matters, treat the event as not redelivered.
 	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
@@ -224,8 +225,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply reroutes an answer that records no flow version. It returns true if the answer leaves its Sequence, for the reply
-// address or for another flow.
+// followReply routes a stored answer whose flow version is unknown. The result "left" means that the answer has no more steps in this
+// Sequence.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -275,13 +276,15 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	return t.r.eng.hooks.Branches.LeftOut(t.r.work, s, t.at.Event)
 }
 
-// isRefused reports whether the step has failed permanently. It also checks the HTTP status, as older releases stored no Tried.Final.
+// isRefused reports whether the step has failed permanently. Records from older releases lack the flag Tried.Final, so a non-retryable
+// HTTP status counts too.
 func (at *LegState) isRefused() bool {
 	last := at.Tried.Last
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep dead-letters an event that was rejected by a step that has since been removed. s now has that step's position.
+// refusedByRemovedStep dead-letters an event whose step rejected it and was then removed from the flow. The argument s is the step that
+// has taken the removed step's position.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -290,8 +293,8 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited at s. By now, s may call a different
-// step. If another branch must forward the removed step's answer, that branch is returned too.
+// atRemovedStep adjusts the outcome o for an event whose step was removed by a flow edit. The event was waiting at s, a subscription that
+// may serve a different step by now. The returned Step, if not nil, is the branch that must forward the removed step's answer.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -336,20 +339,21 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo transfers the event from s to another step. It normally stores the event at that step, but may just continue in memory.
+// moveOrGo moves the event to step "to" by storing it there, or in memory if another process would move a stored event back.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
 		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // keep the key's order: see strays.go
 	}
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
-		// Continue in memory. If the event were stored at the new step, a process with another flow version would move it back.
+		// Go to the new step without storing the event. Another process runs a different version of the flow, and would move a stored
+		// event back.
 		return Outcome{Verdict: StepMoved, Step: to}
 	}
 	return t.moveTo(to)
 }
 
-// isOfAnotherTable reports whether the event was stored by a process that runs a different version of the flow. That is assumed
-// if the version is unknown here, or if the record was stored after this process last saw the flow change.
+// isOfAnotherTable guesses whether a process with a different version of the flow stored this event. One sign is a version that this
+// process does not know. Another is a record that needs rerouting although it was stored after the last edit seen here.
 func (t *task) isOfAnotherTable(s *flow.Step) bool {
 	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
 		return true
@@ -381,8 +385,8 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether a flow edit has assigned the waiting event rec to another subscription. Such an event is moved without
-// waiting for its due time, so that r's log can be deleted. Only records that are older than r are checked.
+// isElsewhere reports whether the waiting event rec belongs to another subscription since a flow edit. Such an event is moved at once,
+// even if it is not due, so that r's log can be deleted. It is always false for records stored after the runner started.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {

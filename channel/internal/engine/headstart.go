@@ -75,8 +75,8 @@ func (h *headStarts) open(sub backend.Subscription) {
 	h.sub, h.closed = sub, make(chan struct{})
 }
 
-// endHeadStarts stops starting tasks before their records are stored. It briefly waits for the records of tasks that have already started,
-// because redelivering those records would run the steps again.
+// endHeadStarts stops tasks from beginning before their records are stored. Tasks that have begun get a moment to receive their records,
+// since a redelivery would repeat their steps.
 func (r *runner) endHeadStarts() {
 	h := &r.starts
 	h.mu.Lock()
@@ -177,8 +177,9 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 	return runner
 }
 
-// headStartAddress returns the address to which other processes forward the record of a task that started early. It returns "" if no task
-// may start early now, as when half the window is in use: stored records take priority. r.starts.mu must be held.
+// headStartAddress returns this runner's address, for a task that starts before its record is stored. Whichever process receives the
+// record forwards it there. The result is "" if no task may start early now, for example because stored records need the in-flight slots.
+// r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()
@@ -253,8 +254,8 @@ func (s *headStart) record(r *runner) *backend.Delivery {
 	}
 }
 
-// give hands rec over to another process that has already started on its event, and reports whether it did. A redelivered record
-// is never handed over, because that process has died or declined it.
+// give forwards rec to another process, if that process began delivering the event before it was stored. It reports whether it forwarded
+// rec. A redelivery means that the other process has died or declined, so a redelivered record stays here.
 func (r *runner) give(rec *backend.Delivery) bool {
 	if rec.Redelivered {
 		return false
@@ -267,8 +268,8 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart makes a task that started early wait for its record, so that the record can be acked. It returns e, or GivenBack
-// if the record does not arrive.
+// endHeadStart waits for the record to ack, if the task began before that record was stored. It returns e, or GivenBack (no ack) if none
+// arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:
@@ -280,7 +281,7 @@ func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	return e
 }
 
-// mayGoAhead reports whether the task may continue before its record is stored. Only a first attempt at a step may.
+// mayGoAhead reports whether the next action is a step's first attempt, which alone may run before the record is stored.
 func (at *LegState) mayGoAhead(s *flow.Step) bool {
 	return at.Leg == flow.ToStep && at.Tried.None() && s.Can(flow.RunUnrecorded)
 }

@@ -59,14 +59,14 @@ type Detour interface {
 	Host() string
 }
 
-// Lease is the exclusive right to process state that a subsystem has stored, such as the parts of a join. A task settles the
-// lease just before acking its own record. If it crashes earlier, both the state and the record are processed again.
+// Lease is a task's exclusive right to process some stored state, such as the events that a join has collected. The task calls Settle just
+// before it acks its own record. After a crash before Settle, the state and the record are both processed again.
 type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns when the leased work became due, and when this process became the leader. The due time is zero unless the task was
-	// started just to do that work.
+	// Since returns when the work under this lease became due, and when this process became the leader. The due time is set only for a
+	// task that was started just for that work, and is zero for others.
 	Since() (due, led time.Time)
 	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
@@ -116,7 +116,7 @@ type Listeners interface {
 	IsHeard(*flow.Channel, *backend.Record) bool
 }
 
-// Links closes the callback URL of an event that was answered or dead-lettered. Both methods return the event without the link.
+// Links closes an event's callback URL once its step has answered or failed. Both methods return the event without that URL.
 type Links interface {
 	CloseLink(context.Context, *flow.Step, *event.Event) *event.Event
 	CloseFailedLink(context.Context, *flow.Step, *event.Event) *event.Event
@@ -139,10 +139,11 @@ type Cancellations interface {
 
 // Waker starts sleeping steps ahead of their events.
 type Waker interface {
-	// Calls reports that e is about to be sent. The last argument later receives the time at which the request got a slot at its target.
-	// The result is nil if no step of the flow can scale to zero.
+	// Calls tells the Waker that e is about to be sent. Later, when the target has a free slot for the request, that time is stored in
+	// *called. Calls returns nil if no step of the flow can scale to zero.
 	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
-	// Delayed reports that e is due at s after the given duration. It returns how soon to call Delayed again, at most that duration.
+	// Delayed tells the Waker that e will be delivered to s after the duration "left". It returns how soon to call Delayed again, which is
+	// at most "left".
 	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration
 }
 

@@ -30,7 +30,7 @@ func (r *runner) startInbox() {
 	})
 }
 
-// HasInbox reports whether this process reads an inbox for a subscription. unknown is true until the side logs have been listed.
+// HasInbox reports whether this process reads a subscription's join inbox. The answer is unknown until the side logs have been listed.
 func (eng *Engine) HasInbox(uid string) (has, unknown bool) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -82,8 +82,8 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour, if set, is work to do before the step is called. If it implements Lease, the job's Record is a placeholder that only
-	// supplies deduplication keys.
+	// Detour is optional work to do before the step is called. A job whose Detour implements Lease has no stored record: its Record is a
+	// placeholder, used only to derive deduplication keys.
 	Detour Detour
 	// Settle, if set, replaces Ack for a Record that was not read from the inbox. Settle is retried until it succeeds.
 	Settle func(context.Context) error

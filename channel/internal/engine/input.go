@@ -68,8 +68,8 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		// A record must hold an answer if and only if its progress says ToReply. A mismatch means that the progress header is
-		// forged or signed with an old key, so discard the progress and run the step again.
+		// The progress header and the record disagree on whether the step has answered. So the header is forged, or signed with an old
+		// key. Discard the progress, and run the step again.
 		in.progress = nil
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
@@ -173,9 +173,9 @@ type Origin struct {
 	Again bool
 }
 
-// Origin returns when the record became due, and whether a process may have worked on it before. It ignores the redelivery of a side log
-// record that was stored ahead of its due time. A runner leaves such a record unacked while it sleeps, so the broker redelivers the record
-// although nobody has processed it.
+// Origin returns when the record became due, and whether a process may have worked on it before. A redelivery normally implies that, but
+// not for a delayed record in a side log. Such a record is redelivered just because the runner left it unacked while waiting for its due
+// time.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -190,12 +190,12 @@ func (in Input) Origin() Origin {
 	return o
 }
 
-// OthersUntil returns the latest time at which another process may have been calling steps for this record, or zero if none can have. The
-// arguments are the time when this process got the record, and Hooks.LastDeathAfter.
+// OthersUntil returns the latest time at which another process may have been delivering this record, or zero if no other process can have
+// done so. Pass the time at which this process received the record, and Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	// Another process may have worked on a redelivered record until now. Ignore a redelivery right at the due time, which only means that
-	// a runner left the record unacked while sleeping until then.
+	// A redelivery suggests that another process was working on the record until now. The exception is a redelivery right at the due time:
+	// there a runner only slept until the record was due, without acking it.
 	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait {
 		return received
 	}

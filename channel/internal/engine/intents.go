@@ -64,11 +64,12 @@ type intentNote struct {
 	intentName `json:"-"`
 	// Token identifies the task that created the intent.
 	Token string `json:"token"`
-	// Record is a hash that identifies the calling task's record. A task with a duplicate of that record waits for the call's outcome, at
-	// most until the time in Deadline.
+	// Record is a hash that identifies the log record for which the call is made. If another task holds a duplicate of that record, that
+	// task waits for the call's outcome, but not past Deadline.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
-	// Route is a hash of where the answer goes next. Once Finished is set, a duplicate event with the same Route is discarded.
+	// Route is a hash of the answer's next destination. Finished means that the answer is safely stored, so a duplicate event with the
+	// same Route can be discarded.
 	Route    string `json:"route"`
 	Finished bool   `json:"finished,omitempty"`
 }
@@ -85,8 +86,8 @@ type intentStore struct {
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// unsent holds the tokens of intents whose call was never sent, but which a store error may have left behind. A retry reuses
-	// the token, and so recognizes the leftover intent as its own.
+	// unsent holds the tokens of intents that a store error may have left behind, although their call was never sent. By its token, a
+	// retry recognizes such a leftover as its own.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -131,7 +132,7 @@ func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
 	}
 }
 
-// finish records that the attempt's answer is durable. If the write fails, duplicates of the event treat the outcome as unknown.
+// finish records that the call's answer is safely stored. If that fails, a duplicate event cannot learn how the call ended.
 func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -219,7 +220,8 @@ const IntentNeed = "to store the intent of a call that is not repeatable"
 
 // Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
 type Intent struct {
-	// Logged means that a workflow's own log of calls handles duplicate events, so the Intent need not delay or discard them.
+	// Logged is set for a workflow that records its calls itself. That record already guards against duplicate events, so the Intent need
+	// not delay or discard them.
 	Logged bool
 
 	sender   *sender
@@ -294,8 +296,8 @@ func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End records the attempt's result, and must run on the task's goroutine. Pass again=true if the server did not act and the same
-// attempt will be repeated: End then deletes the intent. Otherwise the intent stays, so that a redelivery cannot repeat the call.
+// End records the attempt's result, and must run on the task's goroutine. The stored intent normally stays, so that a redelivery cannot
+// repeat the call. If the server did not act on the call, pass again=true to delete the intent and allow the same attempt again.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
@@ -314,9 +316,9 @@ func (snd *sender) forgetAnswers() {
 	}
 }
 
-// finishIntents marks the intents of answered calls as finished, so that duplicates of the event are discarded. It does nothing while the
-// answer still waits in a side log. If that answer proved unreadable, the event would start over, and a finished intent would get it
-// discarded as a duplicate.
+// finishIntents records that the task's at-most-once calls are complete, so that duplicates of the event are discarded. A call is not
+// complete while its answer waits in a side log. If that answer proves unreadable, the event starts over, and must not be taken for a
+// duplicate.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return

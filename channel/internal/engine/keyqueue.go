@@ -88,7 +88,8 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	return l.put(r.Key, number, flow.Due(r)), false
 }
 
-// relabel changes this process's label, so that all existing records count as stored by other processes.
+// relabel changes the label by which this process recognizes the records that it wrote. All existing records then look like another
+// process's.
 func (l *keyQueues) relabel(label string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -127,8 +128,8 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 // It is even, because a redrive picks odd numbers at the same time.
 func (l *keyQueues) next() uint64 { return max(l.last+2, uint64(time.Now().UnixNano())) &^ 1 }
 
-// aheadBelow separates the sequence numbers of events that jump the queue from all others. The first kind are Unix microseconds (see
-// nextAhead), which are below it. Ordinary numbers are Unix nanoseconds, which are above it.
+// aheadBelow is the sequence number below which an event jumps the queue. Such events are numbered in Unix microseconds, and ordinary
+// events in Unix nanoseconds, so the two ranges do not overlap.
 const aheadBelow = 1 << 56
 
 // nextAhead returns a sequence number for an event that jumps the queue. It sorts before all ordinary sequence numbers.
@@ -260,7 +261,7 @@ func (l *keyQueues) remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// takeFirst dequeues r and returns true if r is the first event of its key. Otherwise it prepares r to be appended to the log again.
+// takeFirst dequeues r if it is first for its key. If not, it returns false, with r ready to be appended to the log again.
 func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	number, _ := l.enter(r)
 	l.mu.Lock()
@@ -276,8 +277,8 @@ func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	return false
 }
 
-// survey recomputes the earliest due time after a side log scan that began at the given time. It reports whether more than
-// maxMissed scans have failed to find an event that is due.
+// survey recomputes the earliest due time after a side log scan that began at "since". It reports whether a queued event seems to be
+// missing from the log: it is due, yet more than maxMissed scans have not found it.
 func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

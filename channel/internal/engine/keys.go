@@ -14,8 +14,8 @@ import (
 
 // Idempotency keys derive from the flow.Run and the step's identity, so crashes, edits and new event ids do not change them.
 
-// idempotencyKey returns the Idempotency-Key for sending e to the step s, its reply address or its dead letter sink, as selected
-// by leg. It returns "" if the target has disabled keys. The argument "were" is the flow version under which e was stored.
+// idempotencyKey returns the Idempotency-Key for sending e, or "" if the target has disabled keys. The leg says whether e goes to step s,
+// to its reply address or to its dead letter sink. Pass the flow version under which e was stored as "were".
 func idempotencyKey(s *flow.Step, were flow.Steps, leg flow.Leg, target *egress.Target, e *event.Event) string {
 	switch run := &flow.ContextIn(e).Run; {
 	case target.NoKey:

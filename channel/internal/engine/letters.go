@@ -38,8 +38,8 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether to keep a dead letter instead of sending it to the sink, because it is signed with an unknown key. The sink
-// would get the event without its data and Context, and so could not resend it once the key is restored.
+// awaitsKey reports whether a dead letter must stay with us until a missing signing key is restored. Without the key, the sink would get
+// the event without its data and Context, and could never resend it whole.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -176,7 +176,7 @@ func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record, number uin
 	return sidelog.Queues(backend.PartitionOf(r, true, max(s.Channel.Partitions, 1)))
 }
 
-// Reopen clears the failure stored for the event's caller, unless the caller is a workflow, which has already handled the failure.
+// Reopen clears the failure stored for the event's caller, before a redrive. A calling workflow is skipped: it has handled the failure.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
 	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {

@@ -174,7 +174,8 @@ func (h *MemoryHolder) fits(of *memoryShare, n, free int64) bool {
 	}
 }
 
-// isModest reports whether n more bytes keep the namespace within guaranteedShare, and all holders within 1.5 times the Budget.
+// isModest reports whether n more bytes fit in the memory that each namespace is guaranteed. The guarantee lapses once total use would
+// exceed 1.5 times the Budget.
 func (h *MemoryHolder) isModest(n int64) bool {
 	s := h.Shares
 	if of := s.byName[shareName{namespace: h.Namespace}]; of != nil {
@@ -183,7 +184,8 @@ func (h *MemoryHolder) isModest(n int64) bool {
 	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
-// free returns the Budget's free bytes, minus the bytes that holders use without charging the Budget. The result may be negative.
+// free returns how many bytes are really free, which may be negative. Not all memory in use is charged to the Budget, so the uncharged
+// part is subtracted here.
 func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adjusts h's byte count and its number of blocked Grow calls. h.Shares.mu must be held.
@@ -269,8 +271,8 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		// If this share has room for the request, go on to the next share. The exception is the step's own share (w.in[0]) when a larger
-		// holder already waits for it: w must not overtake that holder.
+		// This memory share has room for w, so check the next one. In its step's own share (w.in[0]), though, w must not overtake a task
+		// that is already waiting.
 		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}

@@ -28,7 +28,7 @@ import (
 //
 // intents.go decides in the same way which task makes a call that must not be repeated.
 
-// Reservation is a record's request for a unique name. Its string fields must not contain semicolons.
+// Reservation claims a name for a record, so that later records with that name count as duplicates. No field may contain a semicolon.
 type Reservation struct {
 	Namespace, Name string
 	// Entry distinguishes this record from others that request the same name.
@@ -36,7 +36,8 @@ type Reservation struct {
 	// At is when the event was accepted. Two reservations conflict if their At times are less than Window apart.
 	At     time.Time
 	Window time.Duration
-	// Caller is the ID of the event's caller, or "". Proof is a hash that a duplicate must match to get that caller's answer.
+	// Caller identifies the client that waits for the answer, if any. A duplicate gets that answer too only if its hash, Proof, is the
+	// same.
 	Caller, Proof string
 	// Optional lets the event proceed unchecked if the payload store is unavailable.
 	Optional bool
@@ -85,11 +86,12 @@ func parseReservation(text string) *Reservation {
 }
 
 const (
-	// nameSlack is how long a name is kept beyond its window, to allow for clock skew and for records that are read late.
+	// nameSlack is how long a deduplication entry outlives its deduplication window, to allow for clock skew and for records that are read
+	// late.
 	nameSlack = time.Hour
 	// noteTimeout limits one payload store request for a small object, such as a name's reservation.
 	noteTimeout = 5 * time.Second
-	// rememberedNames is the minimum capacity of the result cache, which lets a request and its task share one store lookup.
+	// rememberedNames is how many duplicate checks are cached, at least, so that delivery can reuse the check made at ingress.
 	rememberedNames = 4096
 )
 
@@ -139,7 +141,8 @@ func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation
 		return nil, err
 	}
 	held := parseReservation(string(text))
-	// c is not a duplicate if the stored reservation is unreadable, is c's own, or was made after c's window had ended.
+	// Only another event's reservation makes c a duplicate, and only one made before c's deduplication window ended. An unreadable
+	// reservation (nil) is ignored.
 	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window {
 		return nil, nil
 	}

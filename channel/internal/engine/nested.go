@@ -41,8 +41,8 @@ func (t *task) callFlow(s *flow.Step) Outcome {
 // IsNested reports whether e is in a flow that is a step of another flow.
 func IsNested(e *event.Event) bool { return flow.ContextIn(e).Returns != "" }
 
-// returnWindow is the deduplication window for events that return from a nested flow in another namespace. That flow's author can
-// duplicate its events, and must not be able to resume the outer flow more than once.
+// returnWindow is how long we remember that a nested flow in another namespace has returned. Repeated returns are discarded, so that the
+// nested flow's author cannot resume the outer flow twice by duplicating an event.
 const returnWindow = 7 * 24 * time.Hour
 
 // returnFrom returns from a nested flow: the answer of its last step s becomes the answer of the outer step.
@@ -65,8 +65,8 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 // ErrCannotReturn means that a nested flow has finished, but the step that called it no longer exists.
 var ErrCannotReturn = fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)
 
-// withoutOuterStep fails a nested flow whose calling step is gone. The dead letter records the answer of s, or that there was
-// none, so that a redrive does not call s again.
+// withoutOuterStep fails the event when a nested flow has finished at s, but the step that called the flow no longer exists. The dead
+// letter keeps the result of s, so that a redrive does not call s again.
 func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 	o := FailedAt(s.Channel.URL, egress.Result{Err: ErrCannotReturn})
 	if o.Answer = answer; answer == nil {
@@ -81,8 +81,8 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 // that would let one namespace tie up another's window and memory budget.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace hands the event over to the runner of s if s is in another namespace and must send a reply or dead letter over HTTP.
-// Otherwise it returns Undecided. See isForeign for the reason.
+// leaveNamespace hands another namespace's HTTP reply or dead letter to the runner of s, so that a slow request cannot tie up ours.
+// Undecided means that the event stays.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

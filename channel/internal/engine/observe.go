@@ -61,7 +61,8 @@ type UnderWay struct {
 	Timeout time.Duration
 	// Steps is how many steps a pod may run in this attempt, starting with Subscription. It is 0 for a direct call.
 	Steps int
-	// Record is the UID of the subscription whose log holds the event during the attempt. Due is when the event became due there.
+	// Record is a subscription's UID: during the attempt, the stored copy of the event is in that subscription's log. Due is when that
+	// copy became ready for delivery.
 	Record string
 	Due    time.Time
 
@@ -168,8 +169,8 @@ func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Even
 	return h
 }
 
-// begins lists h as an attempt in flight, until rep.ends is called. The last argument is how many steps a pod may run, or 0 for a
-// direct call.
+// begins adds h to the list of attempts in flight, and rep.ends removes it. The steps argument is the most steps that a pod may run in
+// this attempt, or 0 for a direct call.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u := &rep.inFlight
 	u.UnderWay = UnderWay{

@@ -61,14 +61,14 @@ const (
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// readRest scales the pause between side log scans: the pause is this multiple of the time that the last scan spent requeueing
-	// records. That time is estimated as at least minReadCost per record.
+	// readRest sets the pause after a side log scan, as a multiple of the time spent requeueing records. Each record counts as taking at
+	// least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
-	// maxRequeued is a ratio of requeued records to delivered events. A scan below it spent most of its time calling the step, so its
-	// duration does not lengthen the pause that follows. Otherwise a busy key's queue might never drain.
+	// maxRequeued keeps the pauses between scans from stalling a busy key. A long scan is normally followed by a long pause. A scan that
+	// requeued fewer records than this per delivered event is exempt, because it spent its time calling the step.
 	maxRequeued = 32
-	// keyPoll is how often an event checks whether the other runner (main or side) has finished with the event's key.
+	// keyPoll is how often an event checks whether its key is still in use by an event from the other log (main or side).
 	keyPoll = 20 * time.Millisecond
 )
 
@@ -248,8 +248,8 @@ func (o *order) forget(l *keyQueues) {
 	})
 }
 
-// yieldToLeader releases this process's unacked records by resubscribing, because a new leader may be waiting for them. It acts only after
-// every call for the period yieldAfter has reported lost leadership (ErrNotOurs).
+// yieldToLeader resubscribes once this process has lost the leadership, which frees its unacked records for the new leader. The leadership
+// counts as lost when err has been ErrNotOurs continuously for yieldAfter.
 func (o *order) yieldToLeader(err error) {
 	if !errors.Is(err, ErrNotOurs) {
 		o.lostAt.Store(0)

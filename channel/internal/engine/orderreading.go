@@ -94,8 +94,9 @@ func (o *order) read(side *runner) error {
 	}
 }
 
-// trackLoading is called for each record while the queues load. The scan appends the records to the side log again, so reading one of its
-// own writes means that it has seen them all. That does not hold while the log moves to another backend, so the scan then starts over.
+// trackLoading detects when the key queues are fully loaded, and is called for each scanned record. The scan appends each record to the
+// same log again, so it is complete when it reads one of its own writes. A move of the log to another backend breaks that test, and
+// restarts the scan.
 func (o *order) trackLoading(side *runner, at *scan, own bool) {
 	term := uint64(1)
 	if sub, ok := side.sub.(backend.Leader); ok {

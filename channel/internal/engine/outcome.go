@@ -93,7 +93,8 @@ type Failure struct {
 	Dest   string // the URL that failed; "" means the step's own
 	Task   string // the workflow task that failed, if any
 	Result egress.Result
-	// Unsealed means that the event claims to be a stored workflow run but lacks our signature, so its task names are dropped.
+	// Unsealed means that the event looks like a saved workflow run but lacks our signature. The task names in it cannot be trusted, and
+	// are dropped.
 	Unsealed bool
 
 	letter *event.Event

@@ -68,7 +68,7 @@ func (t *task) atPausedStep(s *flow.Step) Outcome {
 	case t.at.uid == t.r.uid:
 		return EndAs(t.endPaused(s))
 	case t.at.Travel == flow.Stored && !t.toOwnLog():
-		// Wait in memory for the step to resume, because the event was too large for the step's log: see CannotBeStored.
+		// The event should wait in the paused step's log, but was too large for that log (see CannotBeStored). Wait in memory instead.
 		return waitFor(action{wait: pausedPollInterval, stuck: true, stays: true})
 	}
 	return Outcome{Verdict: MustBeStored}

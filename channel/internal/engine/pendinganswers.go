@@ -39,8 +39,8 @@ func (w *answerWrites) due(rec *backend.Delivery) time.Time {
 	return rec.Stored.Add(answerPause)
 }
 
-// putAnswer makes one attempt to store an answer. After a failure, it allows no concurrent attempts, because a store that hangs
-// would otherwise delay every task.
+// putAnswer tries once to store a caller's answer. During an outage only one task at a time tries, so that a hanging store cannot delay
+// them all.
 func (r *runner) putAnswer(o *callers.Owed) error {
 	w := &r.eng.answerWrites
 	if w.failedAt.Load() != nil {
@@ -119,8 +119,8 @@ func (r *runner) publishPending(rec *backend.Record) error {
 	return r.eng.Sides.Publish(r.work, s, PendingAnswersPurpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
 }
 
-// storePending processes a record that holds a pending answer. If the answer still cannot be stored, it is appended to the side
-// log again, so that it blocks neither other answers nor a move to another backend.
+// storePending retries writing a caller's answer to the payload store. If the store is still down, the answer goes to the end of its side
+// log. Holding on to the record would block other answers, and any move of the log to another backend.
 func (t *task) storePending() {
 	r, rec := t.r, &t.in.rec.Record
 	store := func() error {
@@ -142,9 +142,9 @@ func (t *task) storePending() {
 	}
 }
 
-// A pending answer's record is not a CloudEvent. It holds a pendingNote as JSON, and encloses the answer event, if any. A
-// progress header signs the data, because the data decides which caller gets the answer. The header also sets a due time far in
-// the future, so that dispatchers of stored format 5 leave the record alone.
+// The record of a pending answer is not a CloudEvent: it holds a pendingNote as JSON, plus the answer event, if any. The note decides
+// which caller gets the answer, so it is signed, using a progress header. That header also has a due time far in the future, so that older
+// releases (stored format 5) never process the record.
 
 // PendingAnswersPurpose names the side log of answers that wait for the payload store. The prefix "retry-later" makes older
 // releases preserve that log, as they do for delayed events.
@@ -202,8 +202,8 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 	return o, err
 }
 
-// pendingSignedAs returns a stand-in event with which to sign rec. It has no source, unlike any event that a sender can post, so its
-// signature cannot match that of a real event.
+// pendingSignedAs returns a dummy event that represents rec when rec is signed. Every real event has a source and the dummy has none, so a
+// real event's signature can never pass for the dummy's.
 func pendingSignedAs(rec *backend.Record) *event.Event {
 	return &event.Event{ID: fmt.Sprintf("%x", sha256.Sum256(rec.Data))}
 }

@@ -21,9 +21,10 @@ type Pods interface {
 	Run(ctx context.Context, r *PodRun) PodResult
 }
 
-// PodPlanner is an optional interface for Pods. Without it, answers are never streamed to a step that might run in a pod.
+// PodPlanner optionally lets Pods predict whether a chain will find a pod. By default the engine assumes so, and streams no answers to its
+// steps.
 type PodPlanner interface {
-	// Holds reports whether Run may find a pod for the beginning of a chain. attemptTimeout is as in PodRun.
+	// Holds reports whether Run may find a pod that hosts the first steps of c. For the timeout, see PodRun.AttemptTimeout.
 	Holds(c *flow.Chain, attemptTimeout time.Duration) bool
 }
 
@@ -52,7 +53,8 @@ type PodRun struct {
 	Carry string
 	// WantsAnswer means that the last step's answer is needed even if that step has no reply destination.
 	WantsAnswer bool
-	// Spilled names the busy pod that returned the event, or is "". If set, Run should try another pod, even for a single step.
+	// Spilled names a pod that was too busy and handed the event back, or is "". If it is set, Run should try another pod, even for a
+	// single step.
 	Spilled string
 }
 
@@ -78,13 +80,14 @@ type PodResult struct {
 	Pod, PodName string
 	// Ran is the number of steps that succeeded.
 	Ran int
-	// Order lists the steps that ran, and then the next step if the pod stopped early. It is set only if the Chain has Followers.
+	// Order lists the steps that ran, plus any step at which the pod stopped. It is set only if the path can vary (Chain.Followers).
 	Order []*flow.Subscription
 	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
 	Event *event.Event
 	// Discarded means that the last step answered with a body that is not a CloudEvent, which was dropped.
 	Discarded bool
-	// Entered is the input of the last step that ran. It is required only if that step has an external reply and a dead letter sink.
+	// Entered is the last step's input, which goes to the dead letter sink if an external reply fails. Steps that lack either may leave it
+	// nil.
 	Entered *event.Event
 	// Took holds the duration of each step that was called, including a failed one.
 	Took []time.Duration
@@ -107,8 +110,8 @@ type PodResult struct {
 //	                                                    |-- PodSpilled ----> the next step, elsewhere
 //	                                                    '-- PodLost -------> the steps are called again, one by one
 
-// offer returns how many steps of the chain, starting at s, may run in a pod. It excludes unrepeatable steps, because after
-// losing a pod we cannot tell which steps ran. It also excludes steps with a shadow, because a pod does not report their input.
+// offer returns how many steps, from s on, a pod may run. At-most-once steps are excluded: if the pod dies, we cannot tell which ran. So
+// are steps mirrored to a shadow service, which needs an input that pods do not return.
 func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	c := s.Chain
 	if ch.stepwise || ch.r.eng.Pods == nil {
@@ -191,7 +194,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 
 var errNoPod = errors.New("no pod took the event")
 
-// endOffer ends the trace span of an attempt that found no pod to run in, unless a direct call to the step has reused the span.
+// endOffer ends the trace span that was opened for a pod, if no pod was found and no direct call took the span over.
 func (snd *sender) endOffer() {
 	if o := snd.offered; o != nil {
 		snd.offered, o.hop.Took, o.hop.Result = nil, time.Since(o.hop.Start), &egress.Result{Err: errNoPod}
@@ -202,7 +205,7 @@ func (snd *sender) endOffer() {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod prepares an event that a pod returned. It restores the Context of the event that was sent to the pod, and removes the
+// fromPod readies an event that a pod returned for further delivery. The event gets the Context of the pod's input, and loses the download
 // URL of the flow's original payload.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {

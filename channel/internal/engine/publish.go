@@ -83,8 +83,8 @@ func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return route, err
 }
 
-// acceptIn stores e in c's log. It uses *left as the timeout, and subtracts the elapsed time from *left. Set "only" if no other
-// record refers to e's payload. The payload is then deleted if the backend definitely refuses e.
+// acceptIn stores e in c's log. The remaining timeout is in *left, which is reduced by the time spent. Set "only" if e is the only user of
+// its payload, so that the payload is deleted when the backend definitely refuses e.
 func (eng *Engine) acceptIn(
 	ctx context.Context, left *time.Duration, c *flow.Channel, e *event.Event, only bool, headers ...backend.Header,
 ) error {
@@ -96,7 +96,7 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		// Keep the event's own flow version, because the sending dispatcher used that version to choose this channel.
+		// The dispatcher that sent the event chose this channel by the flow version noted in the event. Store that version, not ours.
 		steps = order
 	}
 	entering, err := payload.EnterFlow(c, e)
@@ -233,8 +233,8 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the deduplication key for a record that the task publishes for step s. The key is based on s.UID, with more added
-// where the UID alone would be ambiguous.
+// dedup returns the deduplication key for a record that the task publishes for step s. The key is based on s.UID. Where one input can lead
+// to several records for s, the key also includes what tells them apart.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
@@ -258,9 +258,9 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the deduplication key of a record that results from processing rec. The key is stable across redeliveries, so the backend
-// stores the result once. But a result with a new payload gets a new key. Otherwise the backend would keep only the earlier attempt's
-// record, whose payload will be deleted.
+// dedup returns the deduplication key for the result of processing rec. A redelivery of rec yields the same key, so the backend stores the
+// result once. The exception is a result with a new payload. That result must be stored again, because the first result's payload will be
+// deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -293,7 +293,8 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered says how a task ends after publishing its event, for each kind of destination. ToStep means a call to a nested flow.
+// delivered maps the place where a task has published its event to the task's final status. Publishing to a step (ToStep) means calling a
+// nested flow.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published converts err, the result of publishing the task's event to c, into an Outcome.
@@ -342,8 +343,8 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor implements publish, and reports the given Trigger names to the Observer. If the error argument is not nil, nothing is stored,
-// and that error is reported as the result.
+// publishFor is like publish, but also tells the Observer which Triggers the event is for. If "full" is not nil, publishFor stores
+// nothing, and reports and returns that error.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)

@@ -17,8 +17,8 @@ import (
 //
 // Events without an ordering key wait in the ordinary side logs, which all partitions share.
 
-// maxWindowShares caps the number of parts into which an ordered channel's in-flight window is split, one per partition. If there are more
-// partitions, other processes are expected to read most of them.
+// maxWindowShares caps how many ways an ordered channel's in-flight limit is split among its partitions. If there are more partitions,
+// other processes should be reading most of them.
 const maxWindowShares = 4
 
 // newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
@@ -48,8 +48,8 @@ func (r *runner) startPartitions(s *flow.Step) {
 	}
 }
 
-// orderOf returns the per-key ordering state of the partition that uses the given side log, or nil. r must be the runner of partition 0.
-// eng.mu must be held.
+// orderOf finds the partition that owns the side log with the given purpose, and returns that partition's ordering state, or nil. Call it
+// on the runner of partition 0, with eng.mu held.
 func (r *runner) orderOf(purpose string) *order {
 	for _, p := range append([]*runner{r}, r.partitions...) {
 		if p.order != nil && p.order.purpose == purpose {
@@ -89,8 +89,8 @@ func (eng *Engine) ReadSides(names ...string) {
 
 // startSide starts the runner of a side log of waiting events, if none is running. It ignores other logs. eng.mu must be held.
 func (r *runner) startSide(purpose string) {
-	// Start the inbox reader even if only the join's journal was found. The inbox may be missing, because an empty inbox is not recreated
-	// when the logs move to another backend.
+	// A join has two side logs, an inbox and a journal, and finding either one starts the inbox reader. The journal can exist alone,
+	// because a move to another backend does not recreate an empty inbox.
 	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal {
 		r.startInbox()
 		return
@@ -163,8 +163,9 @@ func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Su
 	return events, err
 }
 
-// SetBesideOlderRelease sets whether an older release reads the same logs, or soon will. While that is true, events wait only in
-// memory and the retry side logs are not read. RollBack recovers the events in those side logs. Dead letters are stored as usual.
+// SetBesideOlderRelease turns compatibility mode on or off. Turn it on before an older Sidestep release reads the same logs. In this mode
+// events wait only in memory. Events already in retry side logs stay unread; use RollBack to recover them. Dead letters are stored as
+// usual.
 func (eng *Engine) SetBesideOlderRelease(is bool) {
 	if !eng.Sides.Shut(is) {
 		return

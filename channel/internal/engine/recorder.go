@@ -39,8 +39,8 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt records in the history that e is at step s. It does nothing while the task works for a subsystem, such as a join, because e may
-// then be just a signal to a waiting run.
+// noteAt records in the run history that e has reached step s. Work for a subsystem such as a join (a Detour) is not recorded, because
+// there e may be just a signal to a waiting run.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)

@@ -84,7 +84,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	}, eng.Timeout(n))
 }
 
-// Spool implements egress.Spooler. It buffers the answer on local disk. It returns nil if the answer needs the payload store anyway.
+// Spool implements egress.Spooler. It buffers the answer on local disk for the next step, or returns nil if the answer must be stored.
 func (l *relay) Spool(ctx context.Context, answer *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error) {
 	answer = Inherit(l.step, l.event, new(*answer))
 	n := l.nextStep(answer)
@@ -104,8 +104,8 @@ func (snd *sender) newRelay(s *flow.Step) *relay {
 	return &snd.relay
 }
 
-// nextStep predicts which step will receive the answer directly (see handOn). It returns nil if there is none, or if the answer must be
-// complete before it is passed on.
+// nextStep predicts the step to which the answer can be streamed while it is still arriving. It returns nil if the answer must first be
+// stored, or be received in full. The final choice is made by handOn.
 func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	s := l.step
 	if !s.Can(flow.AnswerEarly) || s.Last() && wantsAnswer(answer) || payload.Refers(answer) {
@@ -117,7 +117,7 @@ func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	return successor(s, nil)
 }
 
-// mayRunInPod reports whether a pod may run s together with its successors, which saves more time than streaming.
+// mayRunInPod reports whether one pod may run s and the steps after it. That saves more time than streaming answers from step to step.
 func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	if eng.Pods == nil || !s.Can(flow.RunInPod) {
 		return false
@@ -126,10 +126,12 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether the answer is already being streamed to s. If so, Offer has checked that the answer need not be stored first.
+// began reports whether the previous step's answer is already being streamed to s. If it is, Offer has already confirmed that the answer
+// may reach s without being stored.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
-// leadsTo reports whether the answer is being streamed to s, and that call is still the right one under the current table.
+// leadsTo reports whether the task can use the call to s that was started early to stream an answer to it. It cannot if the step's address
+// or flow has changed since.
 func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	if !l.began(s) || at.Leg != flow.ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false
@@ -138,22 +140,22 @@ func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	return s.Unedited(at.Steps, way) && s.IdentityFor(way) == l.early.step.IdentityFor(way)
 }
 
-// needsPassedData reports whether the task now needs event data that it has streamed or spooled to a step and not kept.
+// needsPassedData reports whether the task needs event data that it passed on to a step without keeping a copy.
 func (at *LegState) needsPassedData() bool {
 	return notKept(at.Reply) || at.Leg != flow.ToReply && notKept(at.Event)
 }
 
 func notKept(e *event.Event) bool { return egress.Passed(e) || payload.Unreadable(e) }
 
-// traced returns a copy of the complete event e with the trace context that the early attempt sent.
+// traced returns a copy of e with the trace context under which this attempt began streaming e.
 func (a *earlyAttempt) traced(e *event.Event) *event.Event {
 	traced := *e
 	traced.Transport = a.hop.Event.Transport
 	return &traced
 }
 
-// finish waits for the call to which the answer was streamed, and returns its result. If that call's own answer is being streamed to a
-// further step, l.early then refers to that further call.
+// finish waits for the step that is receiving the streamed answer, and returns that step's result. That step may be streaming to a further
+// step in turn, so l.early advances to the next call in the chain.
 func (l *relay) finish(replies *budget.Replies, stored *payload.Tracker, called *atomic.Int64) egress.Result {
 	e := l.early
 	res := e.stream.Finish(called)
@@ -163,7 +165,7 @@ func (l *relay) finish(replies *budget.Replies, stored *payload.Tracker, called 
 	return res
 }
 
-// abort cancels all early attempts. They do not count as attempts, and are not reported to the Observer.
+// abort cancels the calls that are streaming an answer to later steps. They are neither counted nor reported to the Observer.
 func (l *relay) abort(stored *payload.Tracker) {
 	for e := l.early; e != nil; e = e.early {
 		res := e.stream.Abort()

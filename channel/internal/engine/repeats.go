@@ -22,8 +22,8 @@ import (
 type Repeat struct {
 	// Caller is the client that receives the original run's answer. It is zero if that run has no caller.
 	Caller flow.Caller
-	// Same is true if the duplicate has the same token as the original, or both the same data and the same sender. Only then may
-	// the sender see the answer, because event ids can be guessed.
+	// Same means that the duplicate's sender may see the original's answer. A matching event id is not enough, because ids can be guessed.
+	// The token must match, or else both the data and the sender.
 	Same bool
 	// At is when the original event was accepted.
 	At time.Time
@@ -83,8 +83,8 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
 		run.Caller.Named = run.Caller.ID != "" // store the answer, so that a duplicate request can fetch it
 	case run.Caller.Named:
-		// Deduplicate by the caller's token. If the store is down, skip the check, except on a channel with a join: all its
-		// branches must agree on whether the event is a duplicate.
+		// Deduplicate by the caller's token. The check may be skipped while the payload store is down (Optional). A join cannot allow
+		// that, because all its branches must agree on whether the event is a duplicate.
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if reservation != nil {
@@ -124,7 +124,7 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 	}
 }
 
-// PublishOnce stores e as a new run in c, and sets reservation.Entry. Only the first run to reserve a given name is delivered.
+// PublishOnce stores e in c as a new run, and sets reservation.Entry. Later runs with the same reservation name are discarded.
 func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) error {
 	if err := eng.Capacity(c); err != nil {
 		return err

@@ -47,7 +47,8 @@ func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		// A pod recorded the attempt as failed because the step's 2xx answer was invalid. Nobody needs that answer, so count a success.
+		// The step responded 2xx with an invalid answer, which its pod reported as a failure. The flow does not need that answer, so treat
+		// the call as a success.
 		return unusableAnswer(tried.Last)
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
@@ -104,12 +105,13 @@ func AfterCall(p egress.Policy, tried flow.Tried, res egress.Result) *Retry {
 // Patience is how long a 409 is retried while the target may still be processing an earlier attempt.
 const Patience = time.Minute
 
-// errStillAtWork marks a 409 that follows an attempt with an unknown outcome. Compare it by text, as stored errors lose their type.
+// errStillAtWork marks a 409 that probably means that the target is still processing an earlier attempt. Compare it by text, because
+// errors lose their type when they are stored.
 var errStillAtWork = fmt.Errorf("%w: status 409, as an earlier attempt may still be at work", egress.ErrStatus)
 
-// afterConflict handles a 409 response to a request with an Idempotency-Key. After an attempt with an unknown outcome, a 409
-// means that the target is still processing that attempt. The argument "again" is true if another process may have made such an
-// attempt.
+// afterConflict handles a 409 response to a request with an Idempotency-Key. If we never saw an earlier attempt finish, the target is
+// taken to be still processing it, and retries are not counted until Patience runs out. Set "again" if another process may have made that
+// earlier attempt.
 func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) Outcome {
 	tried := at.Tried
 	switch last := tried.Last; {
@@ -126,8 +128,8 @@ func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) O
 	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince, time.Now())
 }
 
-// WhileAtWork schedules in r a retry that does not count against the retry limit. The argument "since" is when the target first
-// reported that it is still processing the request.
+// WhileAtWork sets r to retry a target that is still processing an earlier attempt, and has said so since the given time. The retry is not
+// counted.
 func WhileAtWork(s *flow.Step, r *Retry, since, now time.Time) Outcome {
 	r.Pause, r.reason = min(pauseUncounted(&s.Policy, now.Sub(since), 0), Patience-now.Sub(since)), flow.Failed
 	r.Tried.NotBefore, r.Tried.UncountedSince = now.Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
@@ -161,8 +163,8 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 	}
 }
 
-// uncounted reports whether a failure is exempt from the retry limit. It is if the target was busy, or if the request never reached an
-// unrepeatable step that allows only one attempt.
+// uncounted reports whether a failed attempt is exempt from the retry limit. A busy target normally does not use up an attempt. Nor does a
+// request that was never sent, if it was an at-most-once step's only attempt.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
 	case s.Unrepeatable && at.maxAttempts(s) == 1 && at.Leg == flow.ToStep && NotSent(res):
@@ -193,7 +195,8 @@ func succeededAnyway(s *flow.Step, res egress.Result) bool {
 	return s.Reply == nil && !s.JoinsAnswer() && res.Err != nil && res.Status >= http.StatusOK && res.Status < http.StatusMultipleChoices
 }
 
-// unusableAnswer returns the outcome of a step that succeeded with an invalid answer: see succeededAnyway.
+// unusableAnswer returns the outcome for a step that responded 2xx with an invalid answer that the flow does not need. This counts as a
+// success.
 func unusableAnswer(res egress.Result) Outcome {
 	return Outcome{Verdict: Answered, Unusable: &res}
 }
@@ -217,8 +220,8 @@ func mayBeFromProxy(res egress.Result) bool {
 	return false
 }
 
-// withoutWaitForStore turns a failure to store a step's answer into an ordinary failed attempt. Without this, the task would wait
-// for the payload store and then call an unrepeatable step again.
+// withoutWaitForStore is for steps that must not be called twice. When the payload store cannot take an answer, a task normally waits for
+// the store and repeats the call. This function turns that result into an ordinary failed attempt.
 func withoutWaitForStore(res egress.Result) egress.Result {
 	if !storeDown(res) || res.Status == 0 && !errors.Is(res.Err, egress.ErrReplyNotStored) {
 		return res

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// This file prepares a downgrade to a release without side logs. Waiting events move to new logs, because putting them back in
-// the channel's log would redeliver them to its other subscriptions.
+// This file prepares a downgrade to a release without side logs. Waiting events move to new logs: in the channel's own log, its other
+// subscriptions would get them twice.
 
 // Rollback configures a downgrade to a release before 0.1, which has no side logs. Waiting events are moved to ordinary logs:
 //
@@ -158,7 +158,8 @@ func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, ui
 	sub := to.Subscriptions[0]
 	former := flow.Progress{Tried: flow.Tried{Tried: p.Tried.Tried}}
 	if p.Leg == flow.ToDeadLetter {
-		// Mark the step's attempts as used up, with the original failure, so that the older release sends the event to the sink.
+		// This event was on its way to the dead letter sink. To make the older release send it there, record the original failure and mark
+		// all attempts as used up.
 		_, last := egress.FailureOf(e)
 		former.Tried.Tried = egress.Tried{Attempts: sub.Policy.Retry + 1, Last: last, NotBefore: time.Now()}
 	}

@@ -35,8 +35,8 @@ type Position struct {
 	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
 	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown means that the Event field is only a stand-in for the step's input, and must not be stored. The real input never left a
-	// pod, or its data was not kept.
+	// inputUnknown means that this process does not have the step's real input, because the input never left a pod or its data was not
+	// kept. Event is then a placeholder, and must not be stored.
 	inputUnknown bool
 }
 
@@ -55,8 +55,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		// If the step was removed during its last attempt, fail the event now, while the task's table still has the step's name and
-		// sink.
+		// The step was removed during its final attempt. Fail the event now, while our old table still has the step's name and sink.
 		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) {
 			return t.route(s, at.BeforeAttempt(s))
 		}
@@ -168,7 +167,8 @@ func (t *task) begin() {
 // followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	// Ignore a failure to load old versions. Routing an answer loads them again later, and a failed event need not wait for them.
+	// Load the flow's old versions, best effort. If the outcome is an answer, routing that answer tries again. If it is a failure, the
+	// versions are not worth waiting for.
 	t.recallVersions(s, way)
 	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
 		return s, o // change nothing here, because afterAnswer reroutes this answer
@@ -202,8 +202,8 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return now, o
 }
 
-// afterAnswer routes the answer of s, which may be nil, to a join, outer flow, caller or reply address. Pass true if s was called some
-// time ago, as with a late answer.
+// afterAnswer routes the answer of s to a join, outer flow, caller or reply address. The answer may be nil. Set "earlier" if s was called
+// some time ago, so that the flow may have been edited since.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
 	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
@@ -254,7 +254,7 @@ func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	return t.route(s, t.followVersion(s))
 }
 
-// handOn passes an answer directly to the next step, unless the answer must be stored. In that case it goes to the reply destination.
+// handOn passes an answer to the next step in memory, if that is allowed. If not, the answer is sent to the reply destination of s.
 func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	eng := t.r.eng
 	if t.chain.Replay != "" {
@@ -286,8 +286,8 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// successor returns the step that may receive an answer of s directly, or nil if the table allows none. If the answer goes to a
-// Broker, pass the matching Triggers as "wanted".
+// successor returns the next step if the answer of s may be passed to it without being stored first, or nil if not. If the answer goes to
+// a Broker, pass the matching Triggers as "wanted".
 func successor(s *flow.Step, wanted []*flow.Step) *flow.Step {
 	n, call := s.Next, s.CallNext
 	if len(wanted) == 1 {
@@ -340,8 +340,8 @@ func (at *LegState) pause(stays bool) action {
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns the stage at which an event resumes after waiting in a side log. An event that was about to be stored for its step
-// (ToSpill) is stored by then, so it resumes by calling the step.
+// legInSideLog returns the delivery stage at which the event resumes after waiting in a side log. The stage "store for the step" (ToSpill)
+// becomes "call the step", because moving to the side log already stores the event.
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

@@ -41,8 +41,8 @@ type runner struct {
 	log       string // the name of the channel's log
 	namespace string
 
-	// source is the log that the runner reads: the channel's log, one of its partitions, or a side log. The records of a side log
-	// wait no longer than maxWait, unless maxWait is 0.
+	// source is the log that the runner reads: the channel's log, one of its partitions, or a side log. For a side log, maxWait is the
+	// longest delay of its records; 0 means no limit.
 	source     string
 	sideLog    bool // true if source is a side log
 	maxWait    time.Duration
@@ -56,7 +56,8 @@ type runner struct {
 	suspended   atomic.Bool // the subscription is paused: see suspend
 	removed     bool        // the step is no longer in its flow
 	created     time.Time
-	// session is cancelled along with r.fetch, or when the runner must resubscribe. The method subscribe sets both fields.
+	// session lasts for one subscription to the backend: it ends when the runner stops fetching or must resubscribe. Both session and
+	// endSession are set by r.subscribe.
 	session    context.Context
 	endSession atomic.Pointer[context.CancelCauseFunc]
 	// queue is the context in which events wait for a slot at the step. It is cancelled along with r.work, or when the step is paused.
@@ -250,7 +251,7 @@ func (r *runner) receive() error {
 			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			// Free the slot. The record went to a task that started before the record was stored, and that task has its own slot.
+			// The record went to a task that is already running, with its own in-flight slot. Release the slot taken here.
 			<-r.slots
 			continue
 		}
@@ -278,9 +279,9 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 // sharePause is the poll interval of a subscription that has used up its share of the memory budget.
 const sharePause = 10 * time.Millisecond
 
-// charge acquires n bytes of the memory budget. It waits while the subscription holds more than the budget has free, so that a hanging
-// step with large events cannot starve other steps. An ordered side log may exceed the budget by one record. Otherwise it could deadlock,
-// because the events that hold the memory may be waiting for earlier events in that log.
+// charge acquires n bytes of the memory budget. To keep one hanging step from starving the others, a subscription waits while it uses more
+// memory than is still free. An ordered side log may overdraw by one record. That avoids a deadlock when all memory is held by events that
+// wait for that record.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {
@@ -302,7 +303,7 @@ func (r *runner) charge(n int64) error {
 	return nil
 }
 
-// holdsItsShare reports whether the subscription has used up its share of the budget, including memory that its tasks acquired later.
+// holdsItsShare reports whether the subscription's records and running tasks have used up its share of the memory budget.
 func (r *runner) holdsItsShare() bool {
 	held := r.held.Load()
 	return held > guaranteedShare && held+r.eng.Shares.heldBy(r.namespace, r.uid) > r.eng.Budget.Free()
@@ -311,7 +312,7 @@ func (r *runner) holdsItsShare() bool {
 // errNotDue means that the next record is due so far ahead that the runner should sleep without a goroutine.
 var errNotDue = errors.New("not due yet")
 
-// awaitDue blocks the runner until rec is due. The records behind rec in its side log are due later, or only slightly sooner.
+// awaitDue blocks the runner until rec is due. That costs the records behind rec little, as they are roughly in due order.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
 	if IsPendingAnswer(&rec.Record) {
@@ -349,7 +350,7 @@ func (r *runner) sleep() {
 	r.resting.Store(true) // after this line, wake may start another goroutine that uses r's fields
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
-		// The runner was stopped. If that happened before r.resting was set, the wake-up was lost, so repeat it to let the runner exit.
+		// A stopped runner must be woken so that it can exit. That wake-up is lost if it came before r.resting was set, so send it again.
 		r.wake()
 	}
 }
@@ -367,7 +368,7 @@ func (r *runner) rests() bool {
 		return false
 	}
 	if session.Err() != nil {
-		// The session has ended. If that happened before r.resting was set, the wake-up was lost, so repeat it.
+		// The end of the session should wake the runner, but that wake-up is lost if it came before r.resting was set. Send it again.
 		r.wake()
 	}
 	return true

@@ -28,20 +28,22 @@ type Status struct {
 	// Unanswered counts the runs that wait for a late answer from the step, and Unjoined counts the runs that wait in its join.
 	// They are not in Backlog, and are 0 unless this process leads the join.
 	Unanswered, Unjoined int64
-	// Limited counts the runs that wait for a per-key limit. Like Unanswered, it is not in Backlog and is set only on the leader.
+	// Limited counts the runs that wait for a per-key rate or concurrency limit. Backlog does not include them. Only the leader process
+	// sets this field.
 	Limited int64
 	// Attempts counts this process's in-flight calls to the step. Since is their earliest start, and Until their earliest
 	// timeout. Both times are zero if there is none.
 	Attempts     int64
 	Since, Until time.Time
-	// Passed counts events that are in this step's log but have moved on to later steps. Arrived counts events that are at this
-	// step but in an earlier step's log. See Status.Here.
+	// Passed counts the events that are stored in this step's log but have moved on, in memory, to a later step. Arrived counts those that
+	// have come here in that way. See Status.Here.
 	Passed, Arrived int64
 	// Unknown is the error from querying the backend for the backlog, or nil.
 	Unknown error
 	// State is the subscription's state in this process.
 	State State
-	// Next is the step that follows directly if one pod hosts both steps. It is nil if the answer always leaves the pod.
+	// Next is the step to which a pod that hosts both steps may pass this step's answer directly. It is nil if the answer must always
+	// return to the dispatcher.
 	Next *flow.Subscription
 }
 

@@ -27,8 +27,8 @@ import (
 // aheadHeader marks a record that an edit has sent back to the first log of its Sequence.
 const aheadHeader = "sidestep-ahead"
 
-// These bound the pause of an event that waits for a flow edit to move older events of its key. The minimum exceeds ShortWait, so that the
-// event waits in the side log rather than in memory. Only there can the older events get ahead of it.
+// After a flow edit, an event pauses while older events with its key are moved. Those events can get ahead of it only if it waits in the
+// side log. Pauses up to ShortWait are spent in memory, so the minimum is longer than that.
 const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
@@ -46,7 +46,8 @@ type strays struct {
 
 func hashOfKey(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
 
-// isAhead reports whether an edit sent r back to its Sequence's first log, where it is delivered before newly posted events.
+// isAhead reports whether r must be delivered before newly posted events. A record gets this priority when a flow edit moves it back to
+// its Sequence's first log.
 func isAhead(r *backend.Record) bool {
 	if text, _, queued := strings.Cut(flow.HeaderValue(r, numberHeader), ";"); queued {
 		number, _ := strconv.ParseUint(text, 10, 64)
@@ -64,8 +65,8 @@ func inOrderedSequence(s *flow.Step) bool {
 	return s.Channel.Ordered && s.Part.Flow != "" && !s.Part.Parallel
 }
 
-// awaitStrays makes the event wait if it could overtake an older event of its key that a flow edit may still move (a stray). Otherwise it
-// returns Undecided.
+// awaitStrays preserves a key's order: the event waits while a flow edit may still move older events with its key (strays). Undecided
+// means no wait.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
 	o := t.r.order
 	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
@@ -133,8 +134,8 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
-// noteStray checks whether this task may have stored its event under an outdated flow version. If so, it makes the next event with the
-// same key search the logs again, so as not to overtake this one.
+// noteStray preserves a key's order across a flow edit. If this task may have stored its event under the old flow version, the key's next
+// event could overtake it. So the next event is made to search the logs for such strays first.
 func (t *task) noteStray(ending flow.Ending) {
 	if t.view == nil {
 		return

@@ -72,7 +72,7 @@ func (r *runner) newTask(in input) *task {
 	return t
 }
 
-// chainState describes a task's work since its record was stored. After a crash, this work would be repeated.
+// chainState tracks the steps that a task has run since its event was last stored. After a crash, these steps would run again.
 type chainState struct {
 	Chain
 	r         *runner

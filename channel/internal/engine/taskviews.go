@@ -36,7 +36,7 @@ func (t Task) SetEvent(e *event.Event) { t.t.setEvent(e) }
 // Input describes the task's record.
 func (t Task) Input() Input { return t.t.in.view() }
 
-// Chain is the work that a task has done since its record was stored, and that a crash would repeat.
+// Chain tracks the steps that a task has run since its event was last stored. After a crash, these steps would run again.
 type Chain struct {
 	Ran         []string  // UIDs of the steps that answered
 	Started     time.Time // the start time for Tuning.CheckpointAfter
@@ -88,13 +88,12 @@ type TaskWriter Task
 // Writer returns the view that stores the task's work.
 func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 
-// AwaitRecord waits for the task's record to be stored, if the task started early. If it returns false, the task must end without an ack
-// (flow.GivenBack).
+// AwaitRecord blocks until the task's record is stored, since delivery can start before that write finishes. On false, the task must end
+// without an ack (flow.GivenBack).
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint gives the event's current state a name, and registers a function to run once that state or a later one is stored. The
-// function runs before the ack, and is retried until it succeeds. It never runs if the task first reverts to an earlier state or sets
-// another checkpoint.
+// Checkpoint names the event's current state, and arranges for mark to run once that state or a later one is stored. The task retries mark
+// until it succeeds, and only then acks. Reverting to an earlier state or setting another checkpoint cancels mark.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
@@ -164,7 +163,7 @@ func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 // Notes returns the recorder of the task's history, or nil if none is recorded.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined records in the history that the given event, which came from one branch, has left the join of s.
+// Joined records in the run history that the join at s no longer holds "part", the event of one branch.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)
@@ -184,7 +183,7 @@ func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int)
 // Attempt is an in-flight call made by a subsystem. A task may have several at once, each on its own goroutine.
 type Attempt interface {
 	Hop() *flow.Hop
-	// Called returns where to record the send time (see egress.Request.Called) of a call that does not use Send.
+	// Called returns the variable in which to store the send time, if Send is not used: see egress.Request.Called.
 	Called() *atomic.Int64
 	// Send sends req in the same way as an ordinary step's request. link may be nil.
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result

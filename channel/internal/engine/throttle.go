@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A small event passes the payload quota at ingress, but a step's answer to it may be large. Refusing that answer would repeat or
-// lose the call, so we throttle before calling a "producer", a step that recently gave such an answer: its events wait, and
-// ingress refuses new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
+// A step can turn a small event into a large answer, and so get around the payload quota that ingress checks. Refusing the answer would
+// repeat or lose the call. So we throttle "producers", the steps that recently gave such answers: their events wait, and ingress refuses
+// new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
 const (
 	// throttleQuotas is the multiple of its payload quota at which a namespace is throttled.
 	throttleQuotas = 2

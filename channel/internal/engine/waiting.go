@@ -30,8 +30,8 @@ const (
 	sideLogRetryInterval = 10 * time.Second
 )
 
-// The backoff of a task that waits for the backend, or for a dead letter sink whose retries are used up. Such a task never gives
-// up. The maximum is higher for sinks, because many tasks may be retrying the same sink.
+// These bound the backoff of a task that retries forever, because the backend or a dead letter sink keeps failing. Sinks get a higher
+// maximum, because many tasks may be retrying the same sink.
 const (
 	minStuckPause = 200 * time.Millisecond
 	maxStuckPause = 30 * time.Second
@@ -68,14 +68,14 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 	return a
 }
 
-// beginsSleep reports whether a workflow run is starting a sleep longer than ShortWait, and so must be stored. It checks the
-// event's due time rather than the next pause, because sidelog.NextPause may begin a long sleep with a short pause.
+// beginsSleep reports whether a workflow run is starting a sleep that is too long to spend in memory. A long sleep can be split into
+// pauses of which the first is short, so the test uses the final due time.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether more than half the window is in use and this event may be blocking others with the same key.
+// holdsUp reports whether in-flight slots are scarce, while events with this key may be using them to wait behind this one.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }
@@ -181,8 +181,8 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that was waiting when fetching stopped. If the step was paused or must not run twice, the attempts and the
-// step's answer are saved in a side log. Otherwise the record is redelivered, and its next owner starts over.
+// leave ends a task that was waiting when its runner stopped fetching. Normally the record is left unacked, and delivery starts over. For
+// a step that is paused or must not run twice, the attempts so far and any answer are saved in a side log instead.
 func (t *task) leave(a action) flow.Ending {
 	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.Tried.None() {

@@ -43,7 +43,7 @@ type storeNeed struct {
 	at   time.Time
 }
 
-// storeNeedLasts is how long a storeNeed is reported. It exceeds the longest backoff of a task that waits for the payload store.
+// storeNeedLasts is how long a wait for the payload store stays reported. It must span the longest pause between retries.
 const storeNeedLasts = maxStuckPause * 3 / 2
 
 // StoreNeed returns why a subscription's events recently waited for the payload store in this process, or "".
@@ -119,7 +119,7 @@ func (w *Warner) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Eve
 	w.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
 }
 
-// trapsOfAnswer warns of likely flow mistakes that an answer reveals. It is used for steps that call no URL or that answer late.
+// trapsOfAnswer warns if an answer suggests a misconfigured flow. It covers steps that have no URL or that answer by callback.
 func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	switch {
 	case answer == nil:

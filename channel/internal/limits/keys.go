@@ -10,22 +10,22 @@ import (
 )
 
 const (
-	// A call may get its permit before the rate allows sending it. ahead limits how much earlier, and maxUnsent limits how many such calls
-	// a key may have.
+	// A call may get its permit a little before the rate limit allows sending it. These constants cap how early that may be, and how many
+	// such calls a key may have.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be sent without delaying the next call. Keep it below the 40 ms of slack per second that the margin
-	// above provides, or the shorter gap could exceed the server's rate limit.
+	// catchUp is how late a call may be sent while the next call stays on schedule. That shortens the gap between the two calls. To stay
+	// within the server's rate limit, keep catchUp below the slack that margin adds (40 ms per second).
 	catchUp = 15 * time.Millisecond
-	// maxOvertaken limits how far from the end a call is inserted to keep its queue sorted by age. Calls can arrive out of order because
-	// they are stored concurrently.
+	// maxOvertaken is how many queued calls a newly added call may overtake. Calls are stored concurrently and so can arrive out of order;
+	// overtaking keeps the queue sorted by age.
 	maxOvertaken = 1024
 
-	// The Limiter gives up to maxKeys keys a queue of their own, across all namespaces. Further keys must share queues, and so are limited
-	// more strictly than configured. Each limit has up to overflowKeys shared queues, and all limits together up to maxOverflowKeys.
-	// Beyond that, a limit puts its remaining keys into a single queue, whose hash is lastKey.
+	// These caps bound the Limiter's memory. Up to maxKeys keys, across all namespaces, get a queue each. Further keys share queues, and
+	// so are limited more strictly than configured. Shared queues are capped at overflowKeys per limit and maxOverflowKeys in total. After
+	// that, a limit's remaining keys all share the queue lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12
 	maxOverflowKeys = 16 * overflowKeys
@@ -53,8 +53,8 @@ type key struct {
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	inherited       moment // when the key was taken over from another process, or 0: see Limiter.Enqueue
 	permits, unsent int32
-	// gate is a lock that a call holds while it waits to be sent. Only one call per key thus competes for the server's concurrency slots,
-	// so all keys get a fair share.
+	// gate gives all keys a fair share of the server's concurrency slots. A call holds this lock while it waits to be sent, so each key
+	// has only one call competing for a slot.
 	gate chan struct{}
 
 	due  moment
@@ -157,12 +157,12 @@ func (l *limit) next(k *key) moment {
 	return max(k.sent+l.interval(), k.paused)
 }
 
-// free returns how many more permits the limit may grant across all keys. There is a cap because each permit keeps a record in
-// flight, and a process may have only Limiter.window records of a log in flight.
+// free returns how many more permits the limit may grant across all keys. Each permit ties up a record in flight, so the cap is based on
+// the number of records that may be in flight (Limiter.window).
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns the time at which k may get its next permit, or false if one of k's calls must first be sent or answered. A key must wait
-// once it holds as many permits as the limit has left, so that slow keys cannot starve a new key.
+// opens returns when k may get its next permit. It returns false if one of k's calls must first be sent or answered. To keep slow keys
+// from starving new ones, a key gets no more permits once it holds as many as are still free.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()

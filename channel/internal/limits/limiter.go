@@ -154,11 +154,12 @@ func (lim *Limiter) Try(queue Queue) (t *Permit) {
 	return t
 }
 
-// maxInheritedPause caps the pause before a key's first call after a restart. Uncapped, restarts could stall a low-rate queue.
+// maxInheritedPause caps the pause that a key takes after a restart, in case it had just made a call. Frequent restarts could otherwise
+// stall a key with a low rate.
 const maxInheritedPause = time.Minute
 
-// Enqueue adds a call to a queue. Pass inherited=true if a call with the same key may have just been made by another process, or
-// by this process before a restart. The key then starts with a pause.
+// Enqueue adds a call to a queue. Set "inherited" for a call taken over from another process, or from before a restart. Its key may have
+// just made a call, so the key starts with a pause to stay within its rate.
 func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()

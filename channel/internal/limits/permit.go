@@ -28,7 +28,8 @@ func (t *Permit) Await(ctx context.Context, takeSlot func(alone bool) error) err
 	}
 	for {
 		switch wait, alone := t.untilTurn(); {
-		// The key was paused or its rate was lowered after the permit was granted. Give up, rather than hold the permit that long.
+		// A wait this long means that the key was paused, or its rate lowered, after the permit was granted. Give up, so as not to tie up
+		// the permit.
 		case wait > 2*ahead:
 			return egress.ErrNoPlace
 		case wait <= 0:

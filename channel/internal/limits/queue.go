@@ -46,7 +46,8 @@ type Queue struct {
 	Key string `json:"key,omitempty"`
 	// Caller is the namespace that is charged for a new key's memory. Several namespaces may call one Service.
 	Caller string `json:"-"`
-	// Rule is the fallback for when the limit is no longer configured, as for a run of an older workflow definition.
+	// Rule is a copy of the limit's settings. It applies if the limit is no longer configured, as when a run follows an older workflow
+	// definition.
 	Rule
 	// Paused is the time until which the key may make no calls, as known when this Queue was stored.
 	Paused time.Time `json:"paused,omitzero"`

@@ -25,7 +25,7 @@ const (
 	// noteTTL is how long a flow's versions stay in the store after the flow last changed. It matches the longest that an event
 	// may wait.
 	noteTTL = 366 * 24 * time.Hour
-	// rereadInterval is how soon a flow's stored versions are read again if they did not include the version of an event.
+	// rereadInterval is how soon to reload a flow's version history, when an event names a version that the history lacks.
 	rereadInterval = time.Second
 	// storeTimeout limits each call of the store.
 	storeTimeout = 8 * time.Second
@@ -61,8 +61,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall loads the saved version history of step s's flow into v. The argument "named" lists the versions that an event refers
-// to. The store is normally read once per View, but is read again if v lacks one of those versions. On error, v is unchanged.
+// Recall loads the earlier versions of step s's flow from the store into v. It normally reads the store only once per View. It reads again
+// if v lacks any of the versions in "named", which an event needs. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {

@@ -18,15 +18,15 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Flow versions are not numbered, and each process may read an edited file at a different time. To agree on which version is
-// newer, processes timestamp each version before they apply it, and thus before any event uses it. Reverting to an earlier
-// version renews its timestamp. Starting a process renews no timestamp, because the process's files may be outdated.
+// This file lets processes agree on which version of a flow is newer. Versions have no numbers, and each process may load an edited file
+// at a different time. So a process stores a timestamp for a version before any event can use it. A revert gives the old version a fresh
+// timestamp. A restart does not, because the process's files may be outdated.
 
 const (
 	maxNoted           = 64 // the maximum number of versions recorded per flow
 	maxConcurrentNotes = 32
-	// reportedFor is how long this process reports its version of a flow as outdated after an event had to wait for a newer
-	// version. This period is longer than the pause between that event's retries.
+	// reportedFor is how long this process reports a flow as outdated after seeing an event of a newer version. It exceeds that event's
+	// retry interval, so the report stays on while the event waits.
 	reportedFor = time.Minute
 )
 
@@ -235,8 +235,8 @@ func (a appliedAt) add(e edit) {
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		// The process started a while ago, but could not reach the store then. Date its version to the start (e.at), so that edits that
-		// other processes have made since still count as newer.
+		// This is the version that the process started with, recorded late because the store was unreachable. Backdate it to the process's
+		// start, so that edits made elsewhere in the meantime still count as newer.
 		a[own] = e.at.UnixNano()
 		return
 	}
@@ -245,7 +245,8 @@ func (a appliedAt) add(e edit) {
 
 // Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Steps is the flow version in the event's record. Follows is the flow version that determines the event's next steps.
+	// Steps is the flow version under which the event was stored. Follows is the version by which the event is routed, which can differ
+	// after an edit.
 	Steps, Follows flow.Steps
 	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got
 	// the event.
@@ -283,8 +284,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	}
 	switch {
 	case since == 0:
-		// Our own version has no timestamp to compare with: the timestamp was evicted, or was never written because the flow was
-		// deleted first. So treat any version that we have never seen as newer.
+		// We cannot compare timestamps, because our own version has none. (It was evicted, or the flow was deleted before it was written.)
+		// Assume that a version that we have never seen is newer.
 		return !known
 	case f.times[e.Steps] > since, f.times[e.Follows] > since:
 		return true
@@ -293,8 +294,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case e.Stored.UnixNano() >= since:
 		return true // stored after our version was applied, so assume a newer version whose timestamp is not yet written
 	}
-	// The event was stored before our version was applied, so its version is older. Remember that with the lowest timestamp. Otherwise
-	// storing the event again, with a later time, would make its version look newer than ours.
+	// The event was stored before we applied our version, so the event's version is older. Pin that by giving it the lowest timestamp. The
+	// event may be stored again later, and its version must not look newer then.
 	f.times[e.Steps] = 1
 	return false
 }

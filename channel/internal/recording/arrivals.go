@@ -88,8 +88,8 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// A buffered entry is discarded if the run soon writes another. So skip the buffer if this entry has facts that later ones lack:
-	// several branches, the run's end, or the event that a step sent to a Broker. Also skip the buffer if it is full.
+	// The "accepted" entry is normally buffered, and dropped if the run soon writes another entry. Write it now if the buffer is full, or
+	// if dropping it would lose a fact: the run's branches, the run's end, or the event that a step sent to a Broker.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 		p.releaseInput(true)

@@ -177,8 +177,8 @@ func (recorder *Recorder) lose(f *recordedFlow, entries int64, since time.Time, 
 	g.Entries, g.Until = g.Entries+entries, time.Now()
 }
 
-// writeGaps stores each period of lost history entries that has grown since the last call, and stops tracking the others. It writes even
-// if the backlog is over its size limit, so that the loss is still known after a restart.
+// writeGaps records the periods in which history entries were lost (gaps). A gap with no new losses since the last call is over, and is no
+// longer tracked. Gaps are written even if the backlog is full, so that the loss is still known after a restart.
 func (recorder *Recorder) writeGaps(ctx context.Context) {
 	grown := map[*gap]history.Gap{}
 	recorder.gaps.mu.Lock()

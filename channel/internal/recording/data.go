@@ -143,8 +143,8 @@ func errorOf(res *egress.Result) *history.Error {
 		e.Detail = cut(string(res.Body), maxTextBytes)
 	case cause == flow.NotJoined:
 		e.Title, e.Detail = "its parts were not joined", e.Title
-	// Move everything after the error's first words to Detail, as it may quote event data. Dial errors are safe to show. They are
-	// matched by text, because errors.Is does not work on an error that was read back from storage.
+	// The error text may quote event data, so keep only its first words in Title and put the full text in Detail. Dial errors are safe and
+	// stay whole. Match them by text, because errors.Is fails on an error read back from storage.
 	case cause == flow.OtherCause && !strings.Contains(text, egress.ErrDial.Error()):
 		if i := strings.IndexAny(e.Title, `:"`); i > 0 {
 			e.Title, e.Detail = strings.TrimSpace(e.Title[:i]), e.Title

@@ -160,8 +160,8 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName uniquely identifies a run of a flow. The field entry identifies the accepted event. The field scope differs each time
-// that event passes through the flow. For a Broker, scope is empty, because everything caused by one accepted event counts as one run.
+// runName uniquely identifies a run of a flow. One incoming event (entry) can pass through a flow several times, and scope tells those
+// passes apart. At a Broker they all count as one run, so scope is empty.
 type runName struct {
 	flowName
 	entry, scope string

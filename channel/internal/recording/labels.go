@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A workflow's labels are expressions on its input, and the run's first activation records them. If the run has not started by
-// the time the "accepted" entry leaves its buffer, the labels are computed from a copy of the input. So a quick run does not
-// decode its input twice, and no sender waits for an expression.
+// This file labels workflow runs that are slow to start. Labels are computed from the input, normally by the run itself. If the run has
+// not started when its "accepted" history entry is written, we compute them here, from a copy of the input. Doing that up front would
+// delay the sender, and decode every input twice.
 
 // Labeller computes the labels of the run that e will start at the workflow s. CanLabel is cheap.
 type Labeller interface {

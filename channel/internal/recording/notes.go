@@ -161,8 +161,8 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 		n.conclude(ending)
 	}
 	for _, p := range n.pages {
-		// Write only pages with something to report. Otherwise an event that waits long would add an empty entry for each side
-		// log that it passes through.
+		// Skip pages with nothing new. An event that waits long moves through several side logs, and would add an empty history entry each
+		// time.
 		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || !p.entry.Labelled.IsZero() || p.part == 0 && !n.task.Input().SideLog {
 			p.close()
 		}

@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	// MaxBacklog limits the bytes of history entries buffered in the backend. Lifecycle events have their own limit of the same
-	// size. In a small store, each limit is lowered to 1/storeShare of the store's size. Namespaces that use little may still
-	// write when the limit is reached: see budget.Usage.
+	// MaxBacklog limits the bytes of history entries buffered in the backend, and separately those of lifecycle events. Neither may take
+	// more than 1/storeShare of the backend's storage. Namespaces that use little may still write when the limit is reached: see
+	// budget.Usage.
 	MaxBacklog = 256 << 20
 	storeShare = 8
-	// guaranteedBytes is how much an outbox may hold even when its namespace is over the limit. Otherwise one unavailable sink
-	// would make the namespace's other workflows lose their events.
+	// guaranteedBytes is how much each outbox may hold even when its namespace is over the limit. One workflow's unavailable sink can use
+	// up that limit, and must not cost the other workflows their events.
 	guaranteedBytes = 64 << 10
 	// measureInterval is how often the backend is polled for the sizes of the outboxes.
 	measureInterval = 5 * time.Second
@@ -54,8 +54,8 @@ type outbox struct {
 	name, namespace, uid, purpose string
 	usage                         *usage
 	reading                       atomic.Bool
-	// stuckSince is when the current batch was stored in the outbox. It is zero unless the database rejected the batch. Only the
-	// goroutine that runs read() uses it.
+	// stuckSince is nonzero while the database rejects a batch, and is the time at which that batch entered the outbox. Only the reader
+	// goroutine uses it.
 	stuckSince time.Time
 	// refused is set if the last write failed. Tasks do not wait for this log until a write succeeds again.
 	refused atomic.Bool
@@ -221,7 +221,7 @@ func (o *outbox) read(ctx context.Context) {
 	o.resize(0, 0)
 	o.mu.Unlock()
 	if left > 0 && !o.stuckSince.IsZero() {
-		// The log was deleted while the database was down. Count one lost entry per record, although a record may hold more.
+		// The outbox was deleted before the database took its entries. Report the loss, at least one entry per record.
 		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved)
 	}
 	o.recorder.mu.Lock()

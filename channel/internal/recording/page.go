@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Values of history.Entry.Seq. A run has the status of its entry with the highest Seq: a final status outranks a wait, and dead
-// letters and redrives rank in between (see seqOfDeath). Time or write order would not work, because one process may record a
-// run's end before another records its wait, and old entries are written again after a crash.
+// These rank a run's history entries (history.Entry.Seq), and the highest entry decides the run's status. Waits rank lowest, then dead
+// letters and redrives (see seqOfDeath), then final statuses. We cannot just take the latest entry: processes write out of order, and old
+// entries are written again after a crash.
 const (
 	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
@@ -27,7 +27,7 @@ const (
 	seqEnded
 )
 
-// seqOfDeath returns the Seq of a run that was dead-lettered at the given time. A redrive of the run uses that Seq plus one.
+// seqOfDeath ranks the history entry of a run dead-lettered at the given time. The next odd number is left for its redrive.
 func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 
 // WorkflowFaulted is the event type that a workflow answers with when it raises an error.
@@ -59,8 +59,8 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// If activation is set, entry IDs are built from that name and the entry's number (the field below), instead of from a hash of the
-	// steps. See replay.go.
+	// An entry's ID is normally a hash of its steps. If activation is set, the ID is built from activation and part (the entry's number)
+	// instead. See replay.go.
 	activation string
 	part       int
 	taped      []byte
@@ -108,8 +108,8 @@ func (p *Page) Start(e *event.Event, input []byte) {
 	}
 }
 
-// HasSink reports whether the flow has a sink for lifecycle events. If so, Start announces the run there, and must not be called until the
-// run's event is stored.
+// HasSink reports whether the flow has a sink for lifecycle events. If it has, call Start only after the run's input is stored, because
+// Start announces the run to that sink.
 func (p *Page) HasSink() bool { return p.flow.hasSink }
 
 // Follows records which workflow definition the run executes.
@@ -168,8 +168,8 @@ func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 // Raised records the task whose error ended the workflow run.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns the end time of the last recorded step, for use as the start of a wait. time.Now could be too late, because the run
-// may already have resumed by the time that its wait is recorded.
+// now returns the time to record as the start of a wait: the end of the last step. The wall clock could be too late, because the run may
+// resume before its wait is recorded.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -223,8 +223,8 @@ func (p *Page) setStatus(status history.Status, seq int64) {
 // finish completes the run or branch with its latest answer. If that answer is a workflow's error, the status is Faulted.
 func (p *Page) finish() {
 	if p.setStatus(history.Completed, seqEnded); !p.endedAt.IsZero() {
-		// Use the end of the last recorded step if that is later than p.endedAt. It can be, because p.endedAt is rounded down to
-		// milliseconds, and the reply is sent after the workflow ends.
+		// The run must not appear to end before its last step does. That could happen because p.endedAt is rounded down to milliseconds,
+		// or because the last step is the reply, which is sent after the workflow ends.
 		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) {
 			p.entry.Ended = p.now()
 		}
@@ -285,7 +285,8 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	// Identify a resumed run by the wait that just ended, not by the record that woke it. That record may differ after a crash.
+	// The result must be the same after a crash, when a different record may wake the run. So identify a resumed run by the wait that just
+	// ended.
 	case p.task.Input().Lease != nil:
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A removed flow's events are deleted with its logs, so no task records the end of their runs. This file marks those runs as
-// dropped, once the flow's events are no longer kept for an operator (Table.Held). If a run does finish later, its real status
-// wins.
+// This file marks the runs of a removed flow as dropped in the history. No task does that, because the events are simply deleted with the
+// flow's logs. Runs are not marked while their events are kept for an operator's decision (Table.Held). If a run does finish later, its
+// real status wins.
 
-// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. Even if a removed flow's
-// events are kept, the flow is missing briefly while they move to another channel.
+// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. A short absence proves nothing: the
+// flow's events may be moving to another channel, to be kept there.
 const goneAfter = 20 * time.Second
 
 // removedFlows maps each flow that is no longer recorded to the time when recording stopped.
@@ -64,8 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// Do not mark the runs as dropped while any closed channel in the namespace may still hold their events. We cannot tell which
-			// flow such a channel belonged to, because on Kubernetes only workflows keep their name after removal.
+			// A removed flow's events may still sit in a closed channel, and its runs must then not be marked as dropped. Any closed
+			// channel in the namespace counts, because on Kubernetes it no longer names its flow, unless that flow is a workflow.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

@@ -18,8 +18,8 @@ func (p *Page) Open(activation string) {
 	}
 }
 
-// MustFlush reports whether Flush must be called before the run is stored. Once the stored run resumes, crash recovery no longer replays
-// its earlier steps, so any of them that were not flushed would be missing from history.
+// MustFlush reports whether Flush must be called before the run is stored. Crash recovery can rebuild history only from the run's last
+// stored state onwards, so unflushed steps from before that would be lost.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.

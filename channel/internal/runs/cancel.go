@@ -74,8 +74,8 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	}
 	// Search again, because the run may have moved to another wait before the cancellation was stored.
 	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
-	// If c identified the run by a step's answer rather than its original event, the first search skipped the run's other records. So read
-	// all logs again from the start.
+	// The user may have given the id of a step's answer, not of the run's original event. The first search then found only that answer, so
+	// rescan the logs from the start for the run's other records.
 	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source {
 		q.logs = nil
 	}
@@ -95,8 +95,8 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	return *cancelled, err
 }
 
-// oneRun checks that the given records belong to exactly one run, and returns that run's records. Cancelled runs are ignored if
-// there is any other run.
+// oneRun returns the records of the single run that a search found, or an error if it found none or several. A run that is already
+// cancelled is chosen only if there is no other.
 func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	open := slices.DeleteFunc(slices.Clone(stored), func(r StoredRun) bool { return reg.known.of(r.Run.Entry, r.Step, r.context) != nil })
 	var runs []StoredRun
@@ -259,8 +259,8 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Cancel cannot find a run that is just starting to wait for a late answer. Return the run's step and event, so that this task records
-	// the cancellation instead.
+	// This run is just starting to wait for a callback, and Cancel's search cannot see it in that state. Include the step and the event in
+	// the outcome, so that this task records the cancellation.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}

@@ -31,8 +31,8 @@ const (
 	// KeepCancellations is the minimum time that a cancellation is kept. It is kept longer while its run still has a record.
 	KeepCancellations = 30 * 24 * time.Hour
 
-	// firstReadWait is how long after startup tasks wait for the cancellations to load. After that, they wait only if the backend
-	// shows that their namespace has cancellations: see flags.go.
+	// firstReadWait is the period after startup in which all tasks wait for the list of cancelled runs to load. If loading takes longer,
+	// only namespaces known to have cancellations keep waiting: see flags.go.
 	firstReadWait = time.Second
 	readTimeout   = 5 * time.Minute
 	pruneInterval = time.Hour
@@ -72,8 +72,8 @@ func noticeName(namespace, entry string) string {
 
 func (c *Cancellation) name() string { return noticeName(c.Namespace, c.Entry) }
 
-// holdsFor reports whether c applies to an event at step s. It does if c's namespace is empty, or is the namespace of the step or
-// of a calling flow. This keeps an operator of one namespace from stopping flows in another.
+// holdsFor reports whether the cancellation applies to an event at step s. An operator of one namespace must not stop flows in another, so
+// c covers only c.Namespace and the flows called from there. An empty c.Namespace covers everything.
 func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	for namespace := s.Channel.Namespace; c.Namespace != "" && c.Namespace != namespace; {
 		if run.Returns == "" {
@@ -278,8 +278,8 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	}
 }
 
-// prune deletes old cancellations whose runs have no records left. One search can miss a record that is moving between logs, so two
-// consecutive calls must agree. prune returns the IDs of the runs that it did not find; pass them to the next call.
+// prune deletes old cancellations whose runs have no records left. A search can miss a record that is moving between logs, so a run must
+// be missing in two calls in a row. Pass each call's result, the missing runs, to the next call.
 func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
 	for _, c := range reg.known.byName() {

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A process that starts during a payload store outage cannot know which runs are cancelled or migrated. Each namespace with such
-// runs is therefore flagged in the backend, by an empty side log at one of its steps. Only flagged namespaces wait for the store.
+// Cancellations and migrations are in the payload store, which may be down at startup. So each namespace that has any is also flagged in
+// the backend, by an empty side log. The other namespaces need not wait for the store.
 
 // cancelledFlag names the empty side logs that flag a namespace as having cancellations.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
@@ -58,8 +58,9 @@ func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	}
 }
 
-// keepFlags makes sure that each namespace with cancellations has a cancelledFlag log. Older releases created none, and deleting
-// a step deletes its flag. If lower is true, keepFlags also deletes the flags of namespaces without cancellations.
+// keepFlags recreates missing flags. A flag is an empty log whose existence shows that a namespace has cancellations. It can be missing
+// because its step was deleted, or because an older release made the cancellation. If "lower" is set, flags that are no longer needed are
+// deleted too.
 func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range reg.known.byName() {

@@ -31,8 +31,8 @@ type Migration struct {
 	// Time orders the migrations of a workflow. Until is the time by which all migrated runs will have ended.
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
-	// Renames holds the task renames that the operator gave. Paths maps the old path to the new one for each changed task at
-	// which runs were waiting.
+	// Renames holds the task renames that the operator specified. Paths maps old task paths to new ones, for the changed tasks at which
+	// runs were waiting.
 	Renames map[string]string `json:"renames,omitempty"`
 	Paths   map[string]string `json:"paths,omitempty"`
 	// Runs holds the hashes of the run IDs, sorted and concatenated.

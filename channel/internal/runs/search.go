@@ -31,8 +31,8 @@ import (
 
 // RunChoice is a filter for the records of unfinished runs. Every field that is set must match.
 type RunChoice struct {
-	// Namespace selects one namespace; "" means all. The function Of selects steps. If a selected step has called a flow, the run
-	// inside that flow matches too.
+	// Namespace selects one namespace; "" means all. Of selects the steps at which to look for runs. A run inside a nested flow also
+	// counts as being at the step that called that flow.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
 	// ID and Source match the run's original event or the stored event. ID may also be a $workflow.id. Entry matches flow.Run.Entry.
@@ -43,8 +43,8 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
-	// Distinct omits a run's old record if the run has been stored again. Unless ID or Entry is set, it also omits Broker events that no
-	// workflow run listens for yet.
+	// Distinct omits records that would inflate a count of runs: outdated copies, and Broker events that no run listens for yet. A search
+	// by ID or Entry still finds the latter.
 	Distinct bool
 	// Cancelled selects only the records that cancelled runs have left in backlogs. Otherwise those records are omitted.
 	Cancelled bool
@@ -144,8 +144,8 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
-	// To save memory, tick off each run as it is found, and discard its record. Only records in a join (Key is set) are
-	// collected, because the search must read the join's whole journal to know whether they still wait.
+	// To save memory, cross off each run as it is found, and return false to discard its record. Records in a join (Key is set) must be
+	// kept: whether they are still waiting is known only once the whole journal has been read.
 	fits := func(r *StoredRun) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -407,8 +407,8 @@ type StoredRun struct {
 	Run flow.Run
 	// Event has only its id, source and type, unless RunChoice.Events is set.
 	Event *event.Event
-	// Step is the step whose log holds the record. The field For is the step that will receive the event. The two differ only
-	// after a change to the flow. If the change removed the receiving step, For is nil.
+	// Step is where the record is stored, and For is the step that will receive the event. They differ only after a flow edit. For is nil
+	// if the edit removed the receiving step.
 	Step, For *flow.Step
 	Waits     Wait
 	// Since is when the wait began. Until is when it is due to end, or zero.

@@ -68,8 +68,8 @@ const keyLength = 2 * len(join.Key{})
 func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err error) {
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // cannot fail: the token's signature was verified
-	// Read the wait's state before the verdict, which says how the wait ended. Closing a link writes the verdict first, so if we see a
-	// closed wait, we also see its verdict.
+	// The order of the reads matters. Closing a link first writes the verdict (how the wait ended), and then marks the wait as closed. By
+	// reading the wait first, we never see a closed wait without its verdict.
 	if l.wait, err = co.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
@@ -80,7 +80,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	// The wait has ended and its step is missing, perhaps only briefly. If the link was answered, report that rather than "gone".
+	// The wait is over, and its step is not in the table, perhaps only briefly. Check for a stored answer, so that an answered link is not
+	// reported as gone.
 	case l.host == nil && over:
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
@@ -117,8 +118,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	return l, nil
 }
 
-// isUnowned reports whether the wait's subscription is gone while its consumer group still exists. An answer would then not reach
-// the wait, even through a new subscription of the same name. It returns false for a nil wait.
+// isUnowned reports whether the wait is stranded: its subscription is gone, but the consumer group that holds it still exists. No answer
+// can reach such a wait, not even through a new subscription of the same name. A nil wait is not stranded.
 func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
@@ -140,7 +141,7 @@ func (l *Link) Err() error {
 	return ErrLinkOver
 }
 
-// Early reports whether the step has not yet responded with 202. An early answer is stored, and dropped if no 202 follows.
+// Early reports whether the step has yet to respond. An answer posted now counts only if the step then responds with 202.
 func (l *Link) Early() bool { return l.wait != nil && l.wait.Until.IsZero() }
 
 // Choices returns the answers that the link accepts, or nil if it accepts any answer.
@@ -151,7 +152,7 @@ func (l *Link) Choices() []string {
 	return strings.Split(l.choices, ",")
 }
 
-// Choice returns an answer that makes the flow continue with the step's input event. A non-empty argument becomes the value of
+// Choice returns a special answer that means "continue with the step's input event". If a choice is given, it is added to that event as
 // ChoiceAttribute.
 func (l *Link) Choice(choice string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
@@ -186,7 +187,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// Keep the answer for at least an hour. The step's timeout (l.within) is zero if the step no longer allows late answers.
+	// Keep the answer for at least an hour, because l.within is zero if the step no longer accepts callbacks.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)

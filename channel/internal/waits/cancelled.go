@@ -51,8 +51,8 @@ func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, sta
 	return gone, staying
 }
 
-// endCancelledWaits ends the waits of runs that were cancelled while no process led this join. It keeps polling for as long as
-// this process leads, because changing or restoring a flow can move more waits here from other steps.
+// endCancelledWaits removes cancelled runs from this join. It catches cancellations that were missed while the join had no leader. It
+// polls for as long as this process leads, because editing or restoring a flow can move more waiting runs here.
 func (j *term) endCancelledWaits() error {
 	polls := sleep.Backoff{First: time.Second, Max: joinMaxPoll}
 	for pause := time.Duration(0); sleep.For(j.ctx, pause); pause = polls.Next() {

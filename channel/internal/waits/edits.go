@@ -70,8 +70,8 @@ func (j *term) followEdits() error {
 
 func isJoiningTrigger(s *flow.Step) bool { return s.Join != nil && s.Channel.Trigger != nil }
 
-// moveEach finds the waits that have a part for which want returns true. For each such wait it calls move with all of the wait's
-// parts. move returns the IDs of the parts that it moved.
+// moveEach calls move for each wait in which at least one part satisfies want. The function move receives all parts of the wait, and
+// returns the IDs of those that it moved.
 func (j *term) moveEach(
 	host *flow.Step, want func(*flow.Step, *join.Part, *backend.Record) bool, move func(*flow.Step, []join.Piece) ([]join.ID, error),
 ) error {
@@ -152,9 +152,9 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves a wait for a late answer from a removed step to another step. The journal holds either the waiting event, or an
-// answer that arrived before the event. Whichever moves first records the new step in the link's LinkWait, so that the other can follow.
-// The old journal marks the wait as consumed. That is safe, because flows shrink from the end, so the wait never moves back there.
+// moveLateWait moves a wait for a callback answer from a removed step to another step. The event and its answer may move separately.
+// Whichever moves first records the destination in the LinkWait, for the other to follow. The old step marks the wait as consumed for
+// good. That is safe: flows shrink from the end, so the wait never comes back.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {

@@ -69,8 +69,8 @@ func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	return engine.EndAs(flow.Completed)
 }
 
-// deliver sends an event to the listening runs, or stores it until a run listens. It skips an event that was already delivered,
-// since a second delivery could reach a different run that now listens on the same key.
+// deliver sends an event to the runs that listen for it, or stores the event until one does. A duplicate of a delivered event is skipped,
+// because by now a different run may be listening on the same key.
 func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
 	var sent, early []join.Piece
 	for _, p := range parts {
@@ -93,8 +93,8 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		// Remember now whether the workflow has dead letters, because e is then kept longer for them. Checking only when e expires would
-		// miss a run that was just redriven and is not listening yet.
+		// If the workflow has dead-lettered runs, e is kept longer in case they are redriven. Look for such runs now, not just when e
+		// expires. By then a run may have been redriven, and be neither a dead letter nor listening yet.
 		t.deadRunsSeen(s, j)
 	}
 	return nil
@@ -154,8 +154,8 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 // sortingWait limits how long a run's wake-up is delayed to let earlier inbox records reach the run's mailbox first.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierSignals delays waking a run until the inbox records received so far are processed, so that the run gets all of its signals
-// among them. Records are processed concurrently, so otherwise a later answer could overtake an earlier event.
+// awaitEarlierSignals waits until all inbox records received so far are processed, and is called before a run is woken. Records are
+// processed concurrently. Without this wait, the run could see an answer but miss an event that arrived before it.
 func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
 	c.term.unsorted.Delete(t.Input().Record) // the task must not wait for its own record

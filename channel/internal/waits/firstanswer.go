@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Of several answers to a link, the first in the inbox wins. The leader stores that decision (the verdict) before it acks the
-// answer's record. answerlinks.go relies on this: the winner is always either still in the inbox or named by the verdict.
+// If a callback link gets several answers, the first in the inbox log wins. The leader stores a verdict that names the winner, and only
+// then acks the answer. So answerlinks.go can always find the winner, either in the inbox or in the verdict.
 
 // errNotYet means that an answer must be retried later: another answer is being processed, or the wait is just ending.
 var errNotYet = errors.New("the link is being decided")

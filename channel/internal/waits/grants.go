@@ -78,7 +78,7 @@ func (j *term) enqueue(p *join.Part, inherited bool) {
 	}
 	j.grants.used.Store(true)
 	ref, queues := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
-	// Skip the queue if the step's limit changed or the step was removed. The event may now belong to another step, and must get
+	// Wake the event at once if its step was removed or now has a different limit. The event may belong to another step now, and must move
 	// there before this step's logs are deleted.
 	if len(queues) == 0 || p.Role == join.LimitedRole && (queues[0].Name != j.grants.limit || inherited && host.Removed()) {
 		j.grants.Grant(ref, nil)

@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// While the leader is down or lagging, each request to a link must search the inbox for the link's first answer. Separate scans
-// would starve the leader and time out, and the retried requests would make the inbox even longer. So all requests in a process
-// share one index.
+// This file finds the first answer to a callback link while the join's leader is down or lagging. That takes a search of the inbox log, so
+// all requests in a process share one index of it. One scan per request would starve the leader and time out, and the retries would make
+// the inbox even longer.
 
 const (
 	// inboxIndexIdle is how long an unused index is kept.
@@ -46,14 +46,14 @@ type indexedAnswer struct {
 	after   backend.Position // position of the preceding record
 }
 
-// firstAnswer returns the ID (Part.Subject) of the link's first answer in an inbox. The last argument is the ID of the caller's own
-// answer, which is returned if the inbox no longer holds any answer to the link.
+// firstAnswer returns the ID (Part.Subject) of the first answer to the link in an inbox log. If no answer is left there, it returns "own",
+// the ID of the answer that the caller stored.
 func (all *inboxIndexes) firstAnswer(ctx context.Context, b backend.Backend, log string, link join.Key, own string) (string, error) {
 	first, found, err := all.of(log).find(ctx, b, link)
 	if err != nil || !found || first.subject == own {
 		return own, err
 	}
-	// Re-read the inbox, because the index may be stale: the answer that it lists may since have been discarded rather than accepted.
+	// The index says that another answer came first, but that answer may have been discarded since. Confirm by reading the inbox itself.
 	for rec, err := range records.All(ctx, b, log, first.after) {
 		if err != nil {
 			return "", err

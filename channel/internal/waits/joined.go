@@ -33,19 +33,20 @@ type lease struct {
 	over bool
 	// due is set if the task was started just to end this wait, and so has no record of its own.
 	due bool
-	// granted is set if the wait ended because a limit granted its permit. Such waits are not reported to the JoinObserver.
+	// granted means that the event was only waiting for a rate or concurrency limit, and now has its permit. The JoinObserver is not told
+	// of such waits.
 	granted bool
 	// dueSince is when the waiting workflow run became ready to resume.
 	dueSince time.Time
 	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the part that completed the wait, or nil if the task has no record of its own. payloads lists all parts' payloads.
+	// last is the part whose arrival completed the wait, or nil, as after a timeout. The next field lists all parts' payloads.
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // the wait is for a late answer
-	// woken is the workflow run combined with the answers and events that woke it. It is set only if the run and these signals are all
-	// stored, so that the run would wake in the same state after a crash.
+	// woken is the workflow run's state after it has received the answers and events that woke it. It is nil if a crash could lead to a
+	// different state, because the run or one of those signals is not stored yet.
 	woken *event.Event
 	// signals holds the answers and events that woke the workflow run, and the stored run itself.
 	signals []join.Piece
@@ -196,7 +197,8 @@ func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			// Skip an answer that came after its event. Otherwise the trace would show the answer as a second path of the run.
+			// This is the callback answer to the waiting event, and continues that event's path. Reporting it too would add a second path
+			// to the run's trace.
 			continue
 		}
 		if part := w.Pieces[i].Event; part != nil {
@@ -259,8 +261,8 @@ func (c *lease) note(w *join.Whole) {
 	}
 }
 
-// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy. A wait for a late
-// answer makes no copy, so its payloads are kept if a stored record may still refer to them.
+// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy of the data. An answer that came
+// by callback is passed on without a copy, so in that case payloads are kept if a stored record may still refer to them.
 func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {

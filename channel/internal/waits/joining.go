@@ -38,9 +38,10 @@ type pendingPart struct {
 	host  string // UID of the step that hosts the join
 	// branches lists the Parallel's branches, so that missing parts can still be named after an edit.
 	branches flow.Steps
-	// goesOn is set if the task has other work after submitting the part, and so cannot process the joined event.
+	// goesOn means that the task has more to do after adding this part. So if the part completes the join, another task must deliver the
+	// joined event.
 	goesOn bool
-	// stored forces the part to be stored even if it completes the wait. Otherwise a crash would repeat an unrepeatable step.
+	// stored forces a write even of a join's last part, which is normally used from memory. A crash then cannot repeat the part's step.
 	stored bool
 	// inInbox is set if the task read this part from the join's inbox.
 	inInbox bool
@@ -91,18 +92,19 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 // join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	// The branch's filter attaches a join ticket whenever there is a join. This event passed the filter and has none.
+	// The event is past the branch's filter. If there had been a join at that time, the filter would have given the event a ticket.
 	case !s.Part.Filter:
 		return t.Chain().Replay == ""
 	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // here a missing entryHeader proves nothing
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	// A redriven event may have had a join ticket and lost it, because the key that signed the ticket was unavailable.
+	// For a redriven event, a missing ticket proves nothing: the event loses its ticket if the signing key is unavailable.
 	case t.Input().SideLog:
 		return !t.Input().IsRedriven()
 	}
-	// Sidestep adds entryHeader whenever there is a join. Other programs never do, so its absence counts only in our own records.
+	// The record has no entryHeader. If Sidestep wrote the record, that proves that there was no join at the time. If another program
+	// wrote it, that proves nothing.
 	_, ours := flow.StoredRun(&t.Input().Record.Record)
 	return ours
 }
@@ -127,8 +129,8 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	}}}
 }
 
-// isJoined reports whether the join at step s produced e. Any sender can forge the type and source, so the signed Context.Joined
-// is checked too. Events in stored format 3 lack that field, and count as joined if they were retried or redriven.
+// isJoined reports whether e is the output of the join at step s. Any sender can forge the type and source, so the signed Context.Joined
+// must match too. Older releases (stored format 3) did not set that field, so a retried or redriven event is trusted without it.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
@@ -195,9 +197,8 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch finds the joined branch that ends when e fails permanently at step s. That is either s itself, or the nearest
-// branch that called s's flow. It returns the branch (or nil), and a part that reports the failure. The part is nil if the join
-// was already notified.
+// failedBranch finds the join branch that fails because e failed at step s, or returns nil. The branch is s itself or, if s is in a nested
+// flow, the nearest calling branch. The returned part tells the join of the failure, and is nil if the join knows already.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -220,12 +221,12 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 	}
 }
 
-// outerStep returns the step that called a nested flow. It also searches removed flows, because restoring such a flow resumes its
-// joins.
+// outerStep returns the step that called a nested flow. The step may be in a removed flow: that flow can still be restored, and its joins
+// then continue.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	// Skip removed flows if the event failed only because its calling step is gone. A redrive can still deliver the answer, so the join
-	// must not be told that the branch failed.
+	// Look in removed flows too, except after ErrCannotReturn. That error means that the nested flow has an answer, which a redrive can
+	// still deliver. Finding the step would tell its join that the branch has failed.
 	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) {
 		s, _ = v.Held().StepOf(to)
 	}
@@ -237,8 +238,8 @@ type inboxRecord string
 
 func (r inboxRecord) Host() string { return string(r) }
 
-// handIn submits the task's part to its join. On failure the task retries in memory, because a record in a retry side log would
-// no longer be marked as a part.
+// handIn adds the task's event to its join. After a failure the task retries in memory, because the usual retry side log would not record
+// that the event is meant for the join.
 func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	co := t.co
 	host := t.View().Step(p.host)
@@ -304,7 +305,7 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		// A task can hold only one lease, so release the new lease and send the part through the inbox.
+		// This part completes a wait, but the task is busy ending another. Leave it to a new task, through the inbox.
 		if c != nil && t.lease() != nil {
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
@@ -316,8 +317,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // the Trigger changed after the key was computed, so ask followEdits to move the part
 		}
-		// Return if this process still leads the join. Otherwise also send the part to the inbox, because the new leader may have
-		// missed our write.
+		// The write is enough if this process is still the join's leader. A new leader may have missed the write, and must get the part
+		// through the inbox.
 		if err != nil || j.holds() {
 			return nil, err
 		}
@@ -328,9 +329,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A resumed workflow run that waits again must be
-// added directly, so that its new state is in the journal before its old state is marked consumed. Otherwise a crash could leave two
-// copies of the run that received different signals.
+// mayAdd reports whether the task may write p straight to the journal, without going through the inbox. A woken workflow run that waits
+// again must do so, because its new state must reach the journal before its old state is removed. With the inbox in between, a crash could
+// leave two diverging copies of the run.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
@@ -368,8 +369,8 @@ func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err
 	return p, nil
 }
 
-// endCopies records in history that an event reached a Trigger's join twice. Each copy has its own run, but only one copy is
-// joined, and it could be either. So both runs are marked as joined right away. Otherwise one run would stay unfinished.
+// endCopies keeps a run from staying unfinished in the history when an event reaches a Trigger's join twice. Each copy has its own run,
+// and the join will use only one of them. We cannot tell which, so both runs are marked as joined now.
 func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return

@@ -15,8 +15,8 @@ import (
 // entryHeader uniquely identifies each event that enters a Parallel with a join. All branches derive their join key from it.
 const entryHeader = "sidestep-entry"
 
-// AddEntry adds the entryHeader to r, whose Dedup must already be set. If a crash duplicates an event, all copies get the same
-// header value, and so the same join key. That is needed because a step sends its late answer only for the first copy.
+// AddEntry adds the header from which a Parallel's branches derive their join key. The caller must set r.Dedup first. Duplicates of an
+// event must get the same key, because a step that answers by callback does so only for the first copy.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
@@ -38,14 +38,15 @@ func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
 	return run.WaitKey(run.Key(s.IdentityFor(run.Way)))
 }
 
-// triggerKey returns the join key for events whose join attribute has the given value. The key includes the list of types,
-// because each waiting event is stored under its type's index in that list. After an edit, the leader rekeys the waiting events.
+// triggerKey returns the key that groups the events whose join attribute has the given value. Waiting events are stored by their type's
+// index in spec.Types, so a different list needs a different key. When the list is edited, the leader moves the waiting events to their
+// new keys.
 func triggerKey(spec *join.Spec, value, replay string) join.Key {
 	return join.KeyOf(append([]string{value, replay, spec.By}, spec.Types...)...)
 }
 
-// partName returns the source and id by which a Trigger's join detects duplicates of e. If e is a step's answer, both values come
-// from e's run and not from e itself, because a step may generate a new id on every attempt.
+// partName returns the source and id by which a Trigger's join detects duplicates of e. A step may give its answer a new id on every
+// attempt, so an answer is identified by its run instead.
 func partName(e *event.Event) (source, id string) {
 	if run := flow.RunOf(e); run.Source != e.Source || run.ID != e.ID {
 		return run.Source, run.Scope

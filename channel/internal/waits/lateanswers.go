@@ -75,13 +75,14 @@ func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event)
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// If no approval step comes before s, an approval decision on e can only have come from the sender. Do not pass it on.
+	// Drop a forged approval decision. If no approval step comes before s, only the event's sender can have set it.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
-		// Leave the link open if it has a deadline (n.Until), which means that a duplicate of the event is waiting for the answer.
+		// Close the link, unless a duplicate of this event is waiting for an answer on it. A deadline (n.Until) is the sign of such a
+		// wait.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
 			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
 				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // retried in the background on failure
@@ -128,8 +129,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 		l.Wait.HostAt(s)
 	}
 	part := join.AcceptedPart(l.Key, t.At().Event.ID, time.Now(), within)
-	// Copy the allowed choices into the part, so that the join can check the answer. The link's own check misses an answer that
-	// arrives before the PutWait below, or that is posted to a process of an older release.
+	// Give the join the allowed choices, so that it can validate the answer too. The callback endpoint does not always do so: the answer
+	// may come before PutWait below has stored the choices, or reach an older release.
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
@@ -184,7 +185,7 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		t.reportJoined(s, w, cmp.Or(o.Answer, e))
 	}
 	if o.Answer != nil {
-		// The input's approval choice may have been set by the sender. Drop it, so that the answer does not inherit it.
+		// The sender may have forged an approval decision on the input event. Drop that attribute, so that the answer does not inherit it.
 		e = e.Drop(ChoiceAttribute)
 	}
 	// The current link cannot be used again. Increment the run's Round, so that a redrive of e gets a new link and idempotency key.

@@ -66,8 +66,8 @@ type inboxPosition struct {
 	begun  time.Time // when the last record's task started; zero while it waits for a slot
 }
 
-// horizon returns the time up to which waits may be timed out. That is normally now. While the inbox has a backlog, it is the
-// time of the last record read, because an unread part that was stored before its deadline must still be joined.
+// horizon returns the clock against which deadlines are checked, which is normally now. While the inbox has a backlog, the clock is the
+// time at which the last record read was stored. So a wait does not time out while an event that arrived in time is still unread.
 func (j *term) horizon(now time.Time) time.Time {
 	if p := j.reached.Load(); p.stored.Before(now) && (p.begun.IsZero() || now.Sub(p.begun) < joinQuiet) {
 		return p.stored
@@ -208,8 +208,8 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
 			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// Add the record to j.unsorted only once it has a task slot. Running tasks wait for the records in that set, so they could
-			// otherwise occupy every slot while waiting for a record that needs a slot itself.
+			// To avoid a deadlock, add the record to j.unsorted only once it has a task slot. Running tasks wait for the records in that
+			// set, and could fill all slots while doing so.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -278,7 +278,8 @@ func (j *term) endDue(by time.Time) error {
 	return nil
 }
 
-// jobFor returns the job that ends a wait. The job gets a placeholder record, and derives the IDs of its output records from that.
+// jobFor returns the job that ends a wait when no incoming record does. A task derives the IDs of its output from its input record, so the
+// job gets a placeholder record.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
 	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
@@ -312,8 +313,8 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// The flow was removed, but write r anyway, because it may mark parts as consumed. Without r, those parts would be joined a second
-		// time if the flow is restored.
+		// Write r even though the flow was removed, because the flow may be restored. If r marks events as already joined, losing r would
+		// get them joined again.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)

@@ -74,7 +74,7 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// An event that "stays" waits in memory instead of in the journal. Ordered events must stay, as the journal could reorder them.
+	// Wait in memory if the journal is unavailable, or could break the order of the event's key.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {

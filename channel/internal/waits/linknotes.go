@@ -26,8 +26,8 @@ import (
 // while the store was down. Such links are open unless a note closes them, and are recognized by their lower-case keys. Newer
 // links have upper-case keys, which the older code can also parse.
 
-// needsWaitNote reports whether a link is in the current format (an upper-case key). Such a link is open only while its LinkWait
-// is stored.
+// needsWaitNote reports whether a callback link is valid only while its LinkWait is stored. That is true of links in the current format,
+// which are recognized by their upper-case key.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
 // LinkWait records where and until when an event waits for a late answer. It is kept in the payload store, as the link's "wait note".
@@ -38,7 +38,8 @@ type LinkWait struct {
 	Name string `json:"name,omitempty"`
 	// Steps lists the flow's steps as they were, so that the waiting step can be found after the flow has changed.
 	Steps flow.Steps `json:"steps,omitempty"`
-	// Displaced is set if the step was removed and another subscription adopted its wait. See flow.Step.Home.
+	// Displaced means that the step that owes the answer was removed from the flow, so another step now stores the wait. See
+	// flow.Step.Home.
 	Displaced bool `json:"displaced,omitempty"`
 	// Until is the wait's deadline. It is zero until the step responds with 202.
 	Until   time.Time `json:"until,omitzero"`
@@ -70,7 +71,8 @@ func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
-	// Match by UID, but skip a paused step in another log. On Kubernetes, such a step only keeps the events of a deleted flow.
+	// Look the step up by UID. Ignore a match that is paused and in a different log: on Kubernetes, that is just a placeholder that keeps
+	// a deleted flow's events.
 	if s := v.Step(n.UID); s != nil && (s.Channel.LogName() == n.Log || !s.Paused) {
 		return s
 	}
@@ -120,7 +122,7 @@ func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 
 // followMove points n at the step that now stores the wait. A change to the flow may have moved the wait during the step's call.
 func (links *Links) followMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
-	// On error, leave n as it is. The event then goes to the wait's previous step, which forwards it.
+	// A failed lookup is harmless: the event goes to the step that stored the wait before, and that step forwards it.
 	if now, err := links.Wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
 		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
@@ -168,20 +170,21 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes an answer link permanently, with the result v. "late" holds the link's details from the waiting event, and may be incomplete.
+// end closes a callback link for good, and stores v as the reason. The argument "late" is what the waiting event knows about the link,
+// which may be incomplete.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
 	n.HostAt(host) // record the step, so that requests can find the verdict even if the subscription named in the link is gone
-	// Prefer the flow version that the event carries, so that a redelivery after a crash finds the same step.
+	// Store the event's own flow version, if any, so that a redelivered copy is routed to the same step.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver closes an answer link by storing n with a deadline in the past. "written" is the key's text in the link, whose letter case shows
-// the link's format. For the old format n is kept longer, because such a link would reopen once n is deleted.
+// putOver closes a callback link, by storing n with a deadline in the past. A link in the old format would reopen once n expires, so for
+// such a link n is kept longer. The format shows in the letter case of "written", the key as it appears in the URL.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -221,7 +224,8 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		// The step has not answered 202 yet. Do not record the link as finished, so that a retry of the call can reuse it.
+		// The call ended before the step promised an answer with 202. Just delete the link's state, without marking the link as used, so
+		// that a retry can reopen it.
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver {
 			_ = links.deleteWait(ctx, key)
 			continue

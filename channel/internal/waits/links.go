@@ -135,7 +135,7 @@ func (u LinkURL) Mask(text []byte) []byte {
 type LinkOffer struct {
 	Key  join.Key
 	Wait LinkWait
-	// Settled is set if the event is a duplicate whose first copy has already started or finished the wait.
+	// Settled means that this event is a duplicate, and the original is already waiting for the answer or has finished waiting.
 	Settled bool
 }
 
@@ -150,7 +150,7 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
-	// Keep waiting at the step that an earlier attempt used, even if the flow has changed since. That step's journal may already hold an
+	// If an earlier attempt chose a step to store this wait, keep that step even after a flow edit. Its journal may already hold the
 	// answer, or a copy of the event.
 	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
 		l.Wait = *earlier

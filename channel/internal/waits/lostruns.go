@@ -23,8 +23,8 @@ const (
 	// promiseGrace is how long a run may take to reach the journal after the step's 202.
 	promiseGrace  = 2 * time.Second
 	journalAgeTTL = time.Second
-	// lossCheckLimit is the timeout of a search for a link's run. searchPause is how long a step's searches are suspended after a
-	// timeout.
+	// lossCheckLimit is the timeout for checking that the run behind a callback link still exists. After a timeout, such checks are
+	// skipped at that step for searchPause.
 	lossCheckLimit = 3 * time.Second
 	searchPause    = time.Minute
 	// journalAgeIdle is how long an unused journalAge is kept.
@@ -95,7 +95,7 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 		found, err = co.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
 	case <-limited.Done():
 	}
-	// Recheck the link before calling the run lost: another answer may just have ended the run.
+	// The run was not found, but it may simply have finished after another answer. It is lost only if its link is still open.
 	if err == nil && !found {
 		if now, err := co.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err

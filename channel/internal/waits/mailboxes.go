@@ -40,14 +40,14 @@ type Recipient interface {
 // WakesAttribute counts how often a stored run has been woken. Duplicates of a run have the same count, and only one of them is kept.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns the engine.Detour that parks a run of workflow s in its mailbox, as part p. If an answer or event is already in the
-// mailbox, the run continues without being stored, unless mustStore is set.
+// ToMailbox returns the engine.Detour that stores a run of workflow s, as part p, until an answer or event arrives in its mailbox. If one
+// is already there, the run continues without being stored. Set mustStore to store it even then.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the key of the leased mailbox, and the run that was woken from it. The run is returned only if it and its signals
-// are all durable, so that it would wake in the same state after a crash. Otherwise the run is nil.
+// FromMailbox returns the key of the mailbox that l leases, and the run that was woken from it. The run is nil if it might wake in a
+// different state after a crash, because the run or one of its signals is not stored yet.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -82,7 +82,7 @@ func WakesOf(e *event.Event) int {
 	return n
 }
 
-// endWorkflowWait ends a wait at workflow s: it wakes the run in a mailbox, or forwards waiting events to their listeners.
+// endWorkflowWait wakes a waiting run of workflow s. If the wait held events instead, it forwards them to the runs that listen.
 func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	if whole.First.Role == join.EventRole {
@@ -223,7 +223,8 @@ func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, er
 	return t.storePart(host, &signal)
 }
 
-// wakeUpName is the wait name that WakeUp's signals carry. No real wait has it, so older releases ignore those signals.
+// wakeUpName marks the signals that WakeUp sends. A signal normally names the wait that it answers. No wait has this name, so older
+// releases ignore these signals.
 var wakeUpName = join.KeyOf("", "wake up")
 
 // WakeUp wakes the run in a mailbox of workflow s without satisfying any of its waits. id becomes the signal's event ID.

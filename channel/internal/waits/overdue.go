@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A dead-lettered run does not listen for events, but may need them after a redrive. So while a workflow has dead letters, its
-// expired events get the same retention as dead letters. These events move to a key that only redriven runs listen on, so that a
-// stale event cannot wake a new run.
+// This file keeps events for dead-lettered workflow runs. Such a run is not listening, so events meant for it expire, yet it needs them
+// after a redrive. While a workflow has dead letters, its expired events are therefore kept as long as dead letters are. Only redriven
+// runs can receive them, so a stale event cannot wake a new run.
 
 // deadRuns caches whether a workflow has dead letters.
 type deadRuns struct {
@@ -36,11 +36,11 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	return d.seen
 }
 
-// keepOverdue stores the expired events that a dead-lettered run may need after a redrive. It ignores the other pieces.
+// keepOverdue saves events that expired with no run listening, in case a dead-lettered run needs them after a redrive.
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// Keep only correlated events, which are meant for a specific run. They are recognized by their longer deadline.
+		// Keep only events meant for one specific run. Such events have a longer deadline than others.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
 		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // add signalTTL, as the run may have failed after the event came
 		switch {

@@ -129,7 +129,7 @@ func (t joinTask) countParts(n int64) {
 	t.lease().charged += n
 }
 
-// fill sets the data of a joined event. If a part's payload is gone, it marks the part Lost and returns true to request a retry.
+// fill builds the joined event's data. If a part's payload is gone, it marks that part Lost, and the caller must try again.
 func (t joinTask) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, err error) {
 	var sources []*partData
 	var inJournal bool

@@ -20,7 +20,7 @@ import (
 type JoinStatus struct {
 	// Host is the step that owns the join's side logs. Host.Join is nil if the join was removed but parts remain.
 	Host *flow.Step
-	// Leads is set if this process leads the join. Unknown is set if this process is not the leader and cannot tell whether
+	// Leads means that this process is the join's leader. Unknown means that this process, not being the leader, cannot tell whether
 	// events are waiting.
 	Leads, Unknown bool
 	// Keys is the number of waiting keys, and Next is their earliest deadline.
@@ -46,7 +46,8 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 			s.Keys, s.Next = former.joining()
 			return
 		}
-	// Wait briefly if this process was the leader until just now. After a move to another backend, it soon leads again.
+	// If this process has only just stopped leading the join, wait briefly for it to lead again. A move to another backend causes such a
+	// short gap.
 	case !s.unread:
 		if end = s.co.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
 			return
@@ -84,7 +85,8 @@ func isLimited(r *backend.Record) bool {
 	return p.IsLimited()
 }
 
-// StepOf returns the step whose late answer w waits for, or nil if it was removed. It differs from s.Host only if the flow changed.
+// StepOf returns the step that owes w an answer by callback, or nil if that step was removed. It is s.Host, unless the flow has been
+// edited.
 func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
 	step, _ := s.Host.StepFor(flow.Steps(flow.ContextOf(w.First.Event).Late.Steps), flow.WayOf(w.First.Event))
 	return step
@@ -206,8 +208,8 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	return n, errors.Join(err, failed)
 }
 
-// releaseRun unblocks the workflow run in a mailbox, by sending an empty answer to each of its waiting calls. A run that waits only for
-// events gets one empty event instead, but only if the operator named it (byID), because the awaited event may mean "cancel".
+// releaseRun lets a waiting workflow run continue, by giving each of its pending calls an empty answer. A run that waits only for events
+// gets an empty event. That is riskier, as the awaited event may mean "cancel", so the operator must have named the run (byID).
 func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
 	recs, err := s.term.PartHeaders(ctx, mailbox)
 	for _, r := range slices.Backward(recs) {
@@ -239,8 +241,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count returns how many waits at a step are for a late answer, for a join, and for a limit. At a Parallel's first branch, late answers
-// share a journal with the join, so they are counted in unjoined instead of in unanswered.
+// Count returns how many waits at a step are for a callback answer, for a join, and for a rate or concurrency limit. A Parallel's first
+// branch stores the first two kinds together, so there both are counted as unjoined.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

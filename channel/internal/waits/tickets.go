@@ -26,7 +26,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy returns the Context for an event that step s will answer later. If s is a branch of a join, it adds the branch's name.
+// TakenBy returns e's Context with a note that the join branch s, if it is one, has taken e and will answer later.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
@@ -35,8 +35,8 @@ func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	return run
 }
 
-// branchesOf returns the Parallel's current branches. It returns "" if the number of branches or the index of s's branch has
-// changed since the ticket was issued.
+// branchesOf returns the Parallel's current branches, if they still match the event's join ticket. It returns "" if an edit has since
+// changed the number of branches, or the position of s.
 func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
 		return now
@@ -44,8 +44,8 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	return ""
 }
 
-// entersParallel reports whether the task's record brought the event into the Parallel that contains s. Such a record may since
-// have been moved to a side log.
+// entersParallel reports whether the task's record is the one with which the event entered the Parallel of s. A copy of that record in a
+// side log counts too.
 func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }

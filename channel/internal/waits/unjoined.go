@@ -13,12 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Once the join is removed from a Parallel, new branch answers go straight to the reply destination, so the answers that already
-// wait in the join can never be joined. This file forwards the waiting answers individually too. Otherwise the destination would
-// get a mix of joined and single answers.
+// This file handles answers that are still waiting when a Parallel's join is removed. They can never be completed, because new answers now
+// go straight to the reply destination. So they are forwarded one by one too, and the destination gets no mix of joined and single
+// answers.
 
-// unjoinedSearches is how many times the leader scans for the waits of a removed join, since a process with an older table may
-// still submit parts. The pauses start at a second and double. Parts that arrive even later are forwarded at their deadline.
+// unjoinedSearches is how many times the leader scans a removed join for leftover events, with pauses that double from one second. One
+// scan is not enough, because a process that has not seen the removal may add more. Events added after the last scan are forwarded at
+// their deadline.
 const unjoinedSearches = 8
 
 // isUnjoined reports whether s is a branch of a Parallel that runs without a join.
@@ -46,8 +47,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne queues each answer in w separately for the reply destination of step s. These answers do not go to a waiting caller or an
-// outer flow, because the branches that are still running will answer there.
+// sendOneByOne forwards the answers collected in w separately, not joined, to the reply destination of s. A waiting caller or outer flow
+// does not get them: it gets its answer from the branches that are still running.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {

@@ -25,7 +25,8 @@ type habits struct {
 	settled time.Time // the time of the last forecast from this node that needed no timer
 }
 
-// The outcomes that are counted for a step: its answer goes on at once (goesOn), or is delayed or missing (staysBehind).
+// For each step, we count how often the event continues to the next step at once (goesOn), and how often the answer is delayed or missing
+// (staysBehind).
 const (
 	goesOn = iota
 	staysBehind
@@ -53,7 +54,7 @@ type arrival struct {
 	share float64
 }
 
-// or merges the arrivals of two paths to the same node. It takes the earlier time, unless that path is rarely taken.
+// or combines the predictions for two paths to one node. The earlier arrival wins, unless its path is rarely taken.
 func (a arrival) or(b arrival) arrival {
 	if a.share < MinShare && b.share > a.share || b.share >= MinShare && b.in < a.in {
 		a.in = b.in
@@ -106,7 +107,7 @@ func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns fl
 	}
 }
 
-// leave predicts when the event leaves the enclosing node n.outer, given when n's branch ends.
+// leave predicts when the event exits the loop or fork around n, given when n's own branch ends.
 func (f *forecast) leave(n *node, at arrival) arrival {
 	switch outer := n.outer; {
 	case outer.repeats:
@@ -114,7 +115,7 @@ func (f *forecast) leave(n *node, at arrival) arrival {
 	case outer.joins:
 		calls := f.calls
 		f.calls = nil
-		// Add the wait for the other branches. If this branch waits for an unknown time, assume that they have long finished.
+		// Add the wait for the slowest branch. If this branch's duration is unknown, assume that it is the slowest.
 		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 {
 			all, _ := f.inside(outer, arrival{share: 1})
 			at = arrival{at.in + max(all.in-own.in, 0), at.share * all.share}

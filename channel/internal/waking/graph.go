@@ -276,7 +276,8 @@ func (b *builder) addWorkflow(whole *node) {
 // inWorkflow is the key.leg of a workflow's stages.
 const inWorkflow = ^flow.Leg(0)
 
-// sleepsAt returns an alternative key for a task's node. Stored runs need it, because they know only the paths of their tasks.
+// sleepsAt returns the key that finds a workflow task's node by path alone. A stored run needs this, because it records only its tasks'
+// paths, not their full StageIDs.
 func sleepsAt(s *flow.Step, path string) key {
 	return key{s.UID, inWorkflow, workflow.StageID{Path: path}}
 }

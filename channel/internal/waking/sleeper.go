@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// idleAfter is the idle time after which a server with a wake path may be asleep. It is also the minimum interval between
-	// attempts to wake a server that does not start.
+	// idleAfter is how soon an unused server with a wake-up URL may have scaled to zero. It also spaces out the attempts to wake a server
+	// that does not start.
 	idleAfter = time.Minute
 	// usualStart is the assumed startup time until a start has been measured. margin is added to the assumed or measured time.
 	usualStart, margin = 10 * time.Second, time.Second
@@ -23,13 +23,15 @@ const (
 
 // Scale says which revisions of a Knative Service have pods. It omits revisions with less than MinShare of the traffic.
 type Scale struct {
-	// Host is the Service's full host name. StandIn, if set, is the host of another Knative Service that runs this Service's chains.
+	// Host is the Service's full host name. StandIn, if set, is the host of another Knative Service that runs a copy of this one, and gets
+	// its events.
 	Host, StandIn string
 	// Awake and Asleep count the revisions with and without a ready pod.
 	Awake, Asleep int
 	// NoWake is set if the Service must not be woken.
 	NoWake bool
-	// Activators returns one activator for each revision that is asleep, or none if calls to host use the gateway. It may be nil.
+	// Activators returns a Knative activator for each revision that has scaled to zero. The list is empty if calls to host go through the
+	// gateway. This field may be nil.
 	Activators func(host string) []egress.Activator
 }
 
@@ -91,8 +93,8 @@ func (s *sleeper) isStarting(now time.Time) bool {
 
 // readyIn returns an optimistic estimate of the time until the server can take a call. The result may be negative.
 func (s *sleeper) readyIn(now time.Time) time.Duration {
-	// Startup times are measured until the pod is listed as ready, but the pod may take calls sooner. Subtract that lag, or the later
-	// steps would be woken too late.
+	// Measured startup times are too long, because a pod takes calls before Kubernetes lists it as ready. Without this correction we would
+	// overestimate the wait here, and wake the following steps too late.
 	start := s.starts.least() - readinessLag
 	switch {
 	case !s.atZero():

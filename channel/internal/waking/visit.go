@@ -109,7 +109,7 @@ func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (col
 	return coldStart
 }
 
-// Outlive lets the Visit go on waking servers after End. Use it when a run is stored while it waits for a called flow's answer.
+// Outlive keeps the scheduled wake-ups active after End. Use it when a run is stored to wait for a flow that it called.
 func (v *Visit) Outlive() {
 	v.w.mu.Lock()
 	defer v.w.mu.Unlock()

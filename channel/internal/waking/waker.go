@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// tick is how long a node's forecast is reused for further events. A call that waits for a limit is polled twice per tick.
+	// tick is how long a prediction of the next steps is cached. Throttled calls are polled twice per tick.
 	tick = 100 * time.Millisecond
-	// headStart delays a wake-up request. After quick steps the event itself arrives within this time, and no wake-up is needed.
+	// headStart delays the request that wakes a step, in case the event itself gets there first.
 	headStart = 25 * time.Millisecond
 	// wakeTimeout limits a wake-up request. It is long because a GET waits for the server to start.
 	wakeTimeout = 5 * time.Minute
@@ -110,7 +110,8 @@ func (w *Waker) Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, ca
 	return nil
 }
 
-// Knows reports whether the Waker tracks this definition of workflow s. Only then must runs call TaskCalls and Chose. w may be nil.
+// Knows reports whether the Waker tracks the given definition of workflow s. Runs of other definitions need not call TaskCalls or Chose. A
+// nil Waker knows nothing.
 func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	if w == nil {
 		return false
@@ -166,8 +167,8 @@ func (w *Waker) newForecast() *forecast {
 	return &forecast{view: w.Tables.Current(), now: time.Now(), left: maxNodes, calls: map[*sleeper]expected{}}
 }
 
-// wakeDue wakes the servers that must start now, and deletes them from the map. age is the time since the map's calls were predicted. The
-// result is the time until the next server must be woken.
+// wakeDue wakes the servers that must start now to be ready for their predicted calls, and deletes them from the map. It returns the time
+// until the next wake-up. The argument "age" is how old the predictions are.
 func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next time.Duration) {
 	for s, call := range calls {
 		if due := call.in - s.lead() - age; due <= 0 {
@@ -225,9 +226,8 @@ func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 	return true
 }
 
-// giveWay cancels the wake-up of a server that is about to be called, because the autoscaler would count two requests and start more pods.
-// Two kinds of wake-up continue: one for several revisions, and a GET already in flight, which measures the startup time. w.mu must be
-// held.
+// giveWay cancels a server's wake-up request when a real call is about to be made. The autoscaler would count both requests, and start
+// extra pods. A wake-up is kept if it covers several revisions, or is a GET in flight that measures the startup time. w.mu must be held.
 func (w *Waker) giveWay(s *sleeper) {
 	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
 		cancel()

@@ -36,7 +36,7 @@ const (
 	WorkflowFaulted   = recording.WorkflowFaulted
 )
 
-// After drainAfter checkpoint intervals, a parallel loop stops starting new calls, so that the run can be checkpointed.
+// drainAfter is how many checkpoint intervals a parallel loop may run before it lets its calls drain for a checkpoint.
 const drainAfter = 10
 
 // foreignRunError reports that a stored run's signature cannot be verified. It wraps flow.ErrOtherKey.
@@ -437,7 +437,8 @@ func (w *activation) answer(eventType string, data []byte) *event.Event {
 
 // faulted ends a run with an error that it has not caught.
 func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
-	// Answer with the error, unless the workflow is nested. A nested workflow must fail, so that its caller stops.
+	// An error that the workflow raised itself becomes the workflow's answer. A nested workflow must fail instead, so that the outer flow
+	// stops.
 	if fault.Raised() && !engine.IsNested(w.At().Event) {
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
@@ -457,8 +458,8 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	return o.At(w.step, engine.Position{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
-// unsureAttribute marks a dead letter for which a server may still be processing a call. When such a run is redriven and gets a
-// 409, it waits and retries. The attribute needs no signature, because forging it only delays the sender's own run.
+// unsureAttribute marks a dead-lettered run that made a call which the server may still be processing. After a redrive, the run then
+// treats a 409 as "still busy", and retries. The attribute is unsigned, because a sender who forges it delays only their own run.
 const unsureAttribute = "sidestepunsure"
 
 func messageOf(e *event.Event, data []byte) workflow.Message {

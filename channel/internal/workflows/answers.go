@@ -120,9 +120,8 @@ type putOffError struct{ error }
 
 func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
-// awaitLater stops waiting in memory for a called flow, and arranges for the answer to go to the run's mailbox. The answer cannot
-// be missed: the flow stores it and then looks for a LinkWait, whereas awaitLater stores the LinkWait and then looks for the
-// answer.
+// awaitLater stops waiting in memory for a called flow. It stores a LinkWait, which tells that flow to send its answer to the run's
+// mailbox. No answer is lost in a race, because each side writes its own object (LinkWait or answer) before it looks for the other's.
 func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true

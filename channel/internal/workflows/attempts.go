@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Each call has its own retry state, which is stored in the run and follows the engine's retry rules for steps. The flow.Progress
-// on a waiting run's record merely mirrors the call that is due next, for the retry timer and for operators.
+// Calls are retried like steps, but each has its own retry state inside the run. The record's retry header (flow.Progress) only copies the
+// state of the next call due, for the retry timer and for operators.
 
 // tried returns the retry state of an effect.
 func (w *activation) tried(e *workflow.Effect) flow.Tried {
@@ -28,9 +28,8 @@ func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
-// intentNumber picks the intent for an attempt. An intent is a stored record that keeps an unrepeatable call from being made
-// twice. All attempts normally share intent 0. If the task's Retries allow a retry even though the server may have acted, each
-// attempt gets its own intent.
+// intentNumber returns the number of an attempt's intent, the stored marker that keeps a call from being sent twice. Normally all attempts
+// use 0, so the server acts on at most one. If the task's Retries allow repeating the call, each attempt gets its own number.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0
@@ -77,8 +76,8 @@ func isStoreDown(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether to retry a failed call. If the task sets Retries, that setting decides. Otherwise only failures
-// typical of a restarting server are retried, unless the workflow catches them itself.
+// mayTryAgain reports whether to retry a failed call automatically. By default, we retry only failures typical of a restarting server, and
+// leave even those to a workflow that catches them. A task's Retries setting overrides this default.
 func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
 	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // only then is it certain that the server did nothing
@@ -121,9 +120,9 @@ func (c *call) policy() egress.Policy {
 	return p
 }
 
-// isStillAtWork reports whether the server answers 409 because it is still processing an earlier attempt, and if so since when.
-// That 409 is hidden from the workflow, because a retry by the workflow would use a new Idempotency-Key. As a side effect,
-// isStillAtWork records attempts whose outcome is unknown.
+// isStillAtWork reports whether a 409 means that the server is still processing an earlier attempt, and since when. To tell, it keeps
+// track of attempts whose outcome is unknown. The workflow must not see such a 409: its own retry would have a new Idempotency-Key, and so
+// repeat the work.
 func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false

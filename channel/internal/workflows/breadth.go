@@ -9,25 +9,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file stops the exponential growth that results when each run of a workflow starts that same workflow more than once.
-//
-// An event carries its depth, which limits a linear chain of runs. It cannot carry the total number of runs, because a run knows
-// neither its siblings nor whether an emitted event leads back to its own workflow. So for each accepted event and workflow, each
-// process counts the events sent by runs deeper than the shallowest one it has seen. A wide loop that starts other workflows is
-// not counted, and neither is a linear chain.
+// This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. Each event carries
+// its recursion depth, but a depth limit does not bound the fan-out. Nor can an event carry the total, because a run knows neither its
+// siblings nor where its events lead. So each process counts the events that recursive runs send, per workflow and incoming event. A run
+// is taken as recursive if it is deeper than the shallowest run seen. Linear recursion, and loops that start other workflows, are not
+// counted.
 
 const (
-	// MaxBreadth limits the events sent by the runs of a workflow that starts itself, counted per originally accepted event.
+	// MaxBreadth stops a workflow that starts itself from multiplying without end. It is how many events the recursive runs may send in
+	// total, for one incoming event.
 	MaxBreadth = 10_000
-	// breadthRow is how many recursive runs are exempt from MaxBreadth. It equals the length of the longest possible linear chain
-	// of runs.
+	// breadthRow is how many recursive runs are exempt from MaxBreadth: enough for the deepest recursion without fan-out.
 	breadthRow = 255
 
-	// The shallowest runs seen so far are exempt from MaxBreadth, unless their depth is alwaysCountedDepth or more. A restart or an
-	// eviction resets the counts, and makes deep runs look like the shallowest. Without this limit they could then multiply again.
+	// alwaysCountedDepth is the recursion depth from which a run is never treated as a root. Roots, the shallowest runs seen so far, are
+	// exempt from MaxBreadth. But after a restart or an eviction, deep runs look like roots, and could multiply again.
 	alwaysCountedDepth = 16
-	// At most 2*breadthGeneration run families are tracked. Beyond that, the namespace with the most families loses the older
-	// half of them.
+	// breadthGeneration bounds the counter's memory to 2*breadthGeneration entries, one per runFamily. When it is full, the namespace with
+	// the most entries loses its older half.
 	breadthGeneration = 4096
 )
 

@@ -72,8 +72,8 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
-			// An earlier attempt may have succeeded before the workflow changed. Use a LimitError, so that no catch block
-			// compensates for the call as if it had failed.
+			// The call cannot be made since the workflow was edited, but an earlier attempt may have succeeded. Use a LimitError, so that
+			// no catch block treats the call as failed and tries to undo its effects.
 			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition {
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
@@ -204,7 +204,7 @@ func (w *activation) finishCall(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		// Report the called flow's status. Do so only after nextAttempt, which would otherwise retry a 503 that the flow raised.
+		// Report the status that the called flow raised. Keep this after nextAttempt, which would retry on a raised 503.
 		res.Status = fault.Status
 	}
 	w.recordCall(c, h, time.Since(h.Start))
@@ -379,7 +379,8 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	// If the call was postponed before, first check that the payload store is back. Otherwise each retry would publish the event again.
+	// This may be a retry during a payload store outage. Make sure that the store works before publishing, or every retry would publish
+	// another copy of the event.
 	if !c.putOffSince.IsZero() && !c.noteWait(ctx) {
 		return
 	}

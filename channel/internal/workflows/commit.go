@@ -51,16 +51,16 @@ const (
 	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute marks an event that holds the stored state of a run that has since ended. If the event becomes a dead letter and
-// is redriven, the attribute keeps it from being discarded as a stale duplicate.
+// endedAttribute lets a run that has ended be redriven from its saved state. Without this attribute, the redriven state would look like a
+// stale copy of a finished run, and be discarded.
 const endedAttribute = "sidestepended"
 
 func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the ID under which the run's next calls are logged. The ID is read from the run's bookmark if possible,
-// and is otherwise derived from the given record.
+// activationOf returns the ID under which the run's next calls go into the call log. A resumed run normally has that ID in its saved state
+// (its bookmark). Other runs get an ID derived from the record's name.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -89,7 +89,8 @@ func (w *activation) openChain() {
 	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, so that it does not count as a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	// Holder identifies the record that the run came from. It stays zero for a run that was woken from its mailbox.
+	// Tag the log entries with a hash of the record that this run was read from. A run that was woken from its mailbox (Lease is set) gets
+	// no tag.
 	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil {
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
@@ -214,18 +215,18 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// staleFor is how many checkpoint intervals a large run may keep using an outdated configuration before it must be stored.
+	// staleFor is how many checkpoint intervals a large run may put off its checkpoint, if it needs one to pick up a new configuration.
 	staleFor = 30
-	// A run is checkpointed once maxPassing newer runs have started. That lets its record be acked: on Kafka, an old unacked record would
-	// eventually block the log.
+	// maxPassing is how many newer runs may start before a long run is forced to checkpoint. The run's record can be acked only after a
+	// checkpoint, and on Kafka an old unacked record eventually blocks the log.
 	maxPassing = 2000
 	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20
 )
 
-// checkpointIsDue reports whether to store the run, normally after the given number of checkpoint intervals. A large run with a
-// call log waits until it has logged more bytes than its own size. The log already protects such a run against a crash, and a
-// checkpoint at every interval would make a long loop keep rewriting all its items.
+// checkpointIsDue reports whether it is time to store the run's state, normally after the given number of checkpoint intervals. Rewriting
+// a large run that often would be costly, and its call log already protects it against a crash. So a large run waits until it has logged
+// more bytes than its own size.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

@@ -17,7 +17,7 @@ import (
 // maxComputing caps how many runs normally compute at once. This bounds the memory of expressions, which the budget does not track.
 const maxComputing = 8
 
-// budgetPerSlot sizes the workflow.Gate: the gate gets one slot for each budgetPerSlot bytes of the memory budget.
+// budgetPerSlot sets how many runs may use a lot of memory at once (see workflow.Gate): one run for this many bytes of the memory budget.
 const budgetPerSlot = 256 << 20
 
 // stalledAfter is how long a CPU turn may last before it counts as hung. Turns take 50 ms unless a library call hangs.
@@ -63,8 +63,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause yields the CPU to other runs. It first charges this run's memory to the budget, because nothing else limits the memory of paused
-// runs. It returns once the budget allows the run to grow, or when ctx ends.
+// pause lets other runs use the CPU, and returns when there is memory for this run to continue, or when ctx ends. It first charges the
+// run's memory to the budget, which is the only limit on the memory of paused runs.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -109,7 +109,8 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	ctx := w.memoryWait()
 	hasMemory, err := w.memory.expect(ctx, text)
 	for err == nil || w.Context().Err() == nil {
-		// Check for space inside the CPU turn. Otherwise all queued runs would count on the same free bytes.
+		// Check for free memory only once it is this run's turn on the CPU. If runs checked while queued, they would all count on the same
+		// free bytes.
 		whole := w.withRun(func() {
 			if done = hasMemory || err != nil || w.memory.MayGrow(); !done {
 				return
@@ -128,14 +129,15 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	return false
 }
 
-// The kinds of CPU work that a workflow does. Crashes are counted per kind. Each line says what happens after MaxCrashes.
+// The kinds of CPU work, each with what happens once such work has crashed the process MaxCrashes times.
 const (
 	toRun  = "run"  // dead-letters the event, or the run with its signals
 	toWake = "wake" // dead-letters the run as it was before waking
 	toHear = "hear" // drops the event, because redriving it as a dead letter would start a run
 )
 
-// computerFor returns the computer for processing e at workflow s. After too many crashes it fails with flow.ErrEndsProcess.
+// computerFor returns the object that runs the CPU work for e at workflow s. It fails with flow.ErrEndsProcess if this work has already
+// crashed the process too often.
 func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
 	rt, in := t.rt, t.Input()
 	from := in.Origin()

@@ -51,8 +51,8 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	// floor is the highest CPU usage that any child had at the start of a turn. A child that was idle has its usage raised to this value,
-	// so that it cannot save up CPU time.
+	// floor keeps an idle child account from saving up CPU time: when the child becomes active again, its usage is raised to floor. The
+	// value is the highest usage with which any child has started a turn.
 	floor time.Duration
 	crowd int // number of children at which the idle ones are pruned
 }

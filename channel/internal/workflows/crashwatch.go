@@ -59,12 +59,12 @@ const (
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// After a crash, the first few records of each log (suspectOrigin.Window) are suspected of causing it. So are all records that arrive
-	// within suspectPeriod, because finished records whose acks were lost may be redelivered ahead of the culprit.
+	// After a crash, the first records of each log are suspected of having caused it. Records whose acks were lost may push the culprit
+	// further back, so all records that arrive within suspectPeriod are suspected too.
 	suspectPeriod = 5 * time.Second
-	// maxAlone limits how many computations get the CPU to themselves. It applies only to suspected runs with no recorded crash.
+	// maxAlone limits how many computations run one at a time to find the cause of a crash. Runs with a crash on record are exempt.
 	maxAlone = 64
-	// suspectResetAfter is the time without new suspected work after which a suspectStreak starts counting from zero.
+	// suspectResetAfter is the quiet time after which a count of suspected work (suspectStreak) is reset to zero.
 	suspectResetAfter = time.Minute
 )
 
@@ -166,9 +166,8 @@ func (w *crashWatch) stop() {
 	}
 }
 
-// loadSuspect loads the crash count of work that may have caused a crash. It fails with flow.ErrEndsProcess after MaxCrashes, and
-// returns nil while the store is down. name must be a valid note name that is the same in all processes. ctx must outlast the
-// work.
+// loadSuspect loads how often the named work has crashed a process. At MaxCrashes it fails with flow.ErrEndsProcess. While the store is
+// down, it returns nil. The name must be valid in the payload store, and the same in all processes. The context must outlast the work.
 func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
 	if w.storeIsDown() {
 		return nil, nil
@@ -246,8 +245,8 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying sets whether the run is replaying its call log. Computations are numbered to detect when the run gets past the one that
-// crashed. Replayed computations are left out of this numbering: each crash can add more, which would look like progress.
+// setReplaying sets whether the run is replaying its call log. We count a run's computations to tell when it has passed the point where it
+// crashed. Those of a replay are not counted, because the replay can grow with each crash, which would look like progress.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
@@ -299,8 +298,8 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	})
 }
 
-// revertNote undoes the provisional crash that is recorded before each computation. Real crashes stay recorded until the work
-// gets past the computation that crashed.
+// revertNote takes back the crash that is counted in advance of each computation. Real crashes stay counted until the work passes the
+// point of the crash.
 func (s *crashSuspect) revertNote() (err error) {
 	var text []byte
 	if s.computed < s.diedAt {

@@ -175,7 +175,8 @@ func (*dryServer) End(*egress.Result)    {}
 // Call implements egress.Caller.
 func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duration) (*egress.Response, egress.Result) {
 	switch {
-	// Only requests to an authorization server have this size limit. The same response serves for OIDC discovery and for a token.
+	// This is a request to an authorization server, as only those have this size limit. Return one fake response that works both for OIDC
+	// discovery and as a token.
 	case c.MaxAnswer == maxAuthorityAnswer:
 		issuer, _, _ := strings.Cut(c.URL.String(), "/.well-known/")
 		body, _ := json.Marshal(map[string]string{"issuer": issuer, "token_endpoint": issuer + "/token", "access_token": "test-token"})

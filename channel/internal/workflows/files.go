@@ -52,9 +52,9 @@ func (w *activation) keepsInput() bool {
 	return workflow.KeepsInput(w.definition)
 }
 
-// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. It returns false if the run
-// must wait for space. A run that may already have made calls never waits: it would be stored in a new record, and could then no longer
-// find the logged results of those calls.
+// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. On false, the run must wait for
+// space. Waiting moves the run to a new record, which cuts it off from its logged call results. So a run that may have made calls before a
+// crash never waits.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -96,8 +96,8 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 		return taken.file, nil
 	}
 	store := w.files()
-	// Wait for free quota, unless the run may already have started. Do not wait for an uncompressed input from a calling flow either: that
-	// flow may occupy the quota until this run answers, so waiting could deadlock.
+	// Normally wait until the quota has room for the input. A run that may already have started must not wait. Nor may a nested run with
+	// an uncompressed input: the calling flow may be holding the quota until this run answers, which would deadlock.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -126,7 +126,7 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 		return answer, nil
 	}
 	p, err := w.files().Payload(f, true)
-	// Let the answer own the file. Skip this after a crash, because an answer sent before the crash may use the file too.
+	// Have the file deleted along with the answer. That is unsafe after a crash, as an earlier answer may use the same file.
 	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering {
 		p = own
 	}
@@ -146,14 +146,14 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		// Use the answer's Payload value for this file, because only that value records whether the data was passed on.
+		// Use the answer's own Payload object: it is marked if the answer is passed on, which prevents the deletion below.
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
-		// Keep the cancellation from deleting the files that the stored run lists, because that list is out of date.
+		// A cancellation deletes the files listed in the run's stored state. That list is out of date by now, so clear it.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
-	// Allow the input to be deleted even after a redelivery. That is safe, because the call log records every use of the input.
+	// A redelivered input is normally kept, as it may have been passed on. The call log rules that out, so allow deleting it.
 	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
 		w.Chain().OwnsInput = true
 	}

@@ -60,8 +60,8 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep queues the latest history step for the call log, so that it survives a crash. It need not be called for task starts
-// and signals, because a replay regenerates those.
+// tapeStep adds the latest history step to the next write of the call log, so that crash recovery can restore the step. Steps for task
+// starts and signals do not need this, because recovery recreates them.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
@@ -110,8 +110,8 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Record the output only for a failed or abandoned call. A successful answer is already in the call log, and tapeStep would
-			// write it there a second time. recordAnswer adds such an answer to the history later.
+			// Add the response here only if the call failed or was abandoned. This step gets copied to the call log, which already holds a
+			// successful response. So recordAnswer adds a successful one below, after the copy is made.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
@@ -186,8 +186,8 @@ func (w *activation) recordRecovery(step workflow.Step) {
 	}
 }
 
-// recordLoss logs an expression error that took a branch out of a competing fork, and adds it to the history. Branches that lose because
-// of a failed call are recorded by recordCall.
+// recordLoss reports a branch that dropped out of a competing fork, where the first branch to finish wins. It covers only expression
+// errors, which go to the log and the history. A failed call is already recorded by recordCall.
 func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	if !fault.OfExpression() {
 		return

@@ -78,7 +78,8 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 	}
 }
 
-// send sends r unchanged, and sets c.result and c.outcome. mask hides secrets in the content type of an answer stored as a file.
+// send sends r as it is, and sets c.result and c.outcome. The mask is needed only if the response is stored as a file, to hide secrets in
+// the file's content type.
 func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *workflow.Mask) {
 	var link []event.Attribute
 	// Send the late-answer URL in a header. Skip requests without an Idempotency-Key, which only fetch an OpenAPI document.

@@ -14,9 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A call with a rate or concurrency limit needs a permit to start. A run with other calls in flight waits for the permit in
-// memory. Any other run is stored in its mailbox while it waits. This wait is invisible to the interpreter, and does not count as
-// an attempt.
+// This file makes workflow calls wait for rate and concurrency limits. The run is normally stored while it waits, but stays in memory if
+// it has other calls in flight. The wait is invisible to the interpreter, and does not count as an attempt.
 
 // DeclaredLimits implements limits.Declared.
 func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
@@ -42,9 +41,9 @@ type limitedCall struct {
 	fresh  bool // refresh has dealt with the call
 }
 
-// queueOf returns the limiter queue in which a call waits. If both the task and its target have a limit, it picks the task's
-// queue, because the Sender enforces the target's limit anyway. But if the target's limit is per key, it picks the target's
-// queue.
+// queueOf returns the limiter queue in which a call waits. The task and its target may both have a limit, but a call waits in only one
+// queue. A target's per-key limit comes first, and then the task's limit. A target's overall limit comes last, because the Sender enforces
+// it anyway.
 func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
@@ -87,7 +86,7 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// refresh updates the timestamps in calls that have just got their permits. If it returns true, advance the run before sending them.
+// refresh reports whether a call's timestamps went stale while it waited for a limit. If so, advance the run to rebuild the call.
 func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	for _, e := range ready {
 		if c := w.limited.calls[e]; c != nil && !c.fresh {
@@ -97,8 +96,8 @@ func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	return stale
 }
 
-// enqueue releases the permits of calls that are no longer wanted. If the run stays in memory ("busy"), enqueue also puts the calls that
-// lack a permit into their limiters' queues.
+// enqueue updates the run's places in the rate and concurrency limiters. Calls that are no longer wanted give up their permits. Calls that
+// still need a permit are queued here only if the run stays in memory ("busy").
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -134,8 +133,8 @@ func (w *activation) givePermit(c *call) {
 	}
 }
 
-// boundSlotWait limits how long req waits for a free request slot at its server. Calls that hold a limiter permit may wait until
-// shutdown, because they are few, and a timeout would make them queue for a permit again.
+// boundSlotWait sets a timeout on req's wait for a free concurrency slot at its server. A call that has already queued for a rate limit's
+// permit gets no timeout, and waits until shutdown. Such calls are few, and a timeout would send them back to that queue.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
@@ -156,7 +155,7 @@ func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave fu
 	}
 }
 
-// awaitTurn makes a call that bypasses the Sender wait for its permit's start time. On failure it sets c.result and returns false.
+// awaitTurn waits for the call's rate limit, for calls where the Sender does not. On failure it sets c.result and returns false.
 func (c *call) awaitTurn(ctx context.Context) bool {
 	if c.permit == nil {
 		return true

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Secrets returns the keys and values of a secret that is granted to a namespace's workflows. name is in lower case. The function
-// is called concurrently, once for each workflow call that reads the secret, and its result is never modified. Its error is shown
-// to the workflow's callers, and fails the call unless it wraps ErrSecretsAway.
+// Secrets looks up a secret that a namespace's workflows may use, by its lower-case name. It is called concurrently, once for each
+// workflow call that needs the secret. The returned map is never modified. An error fails the workflow's call, and its text is shown to
+// the workflow's callers. For a temporary failure, wrap ErrSecretsAway.
 type Secrets func(ctx context.Context, namespace, name string) (map[string]string, error)
 
 // ErrSecretsAway is wrapped by a Secrets function to report that secrets are temporarily unavailable.
@@ -113,8 +113,8 @@ type tokenFetch struct {
 	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch returns the request for the named token. It reuses a request that is in flight. It also reuses a finished request, unless its
-// token is due for renewal or was just refused. Otherwise it creates a request and sets isNew, and the caller must send it.
+// fetch lets concurrent calls share one request for an access token. It returns the cached request if that is still in flight, or has a
+// usable token. A token is unusable if it is due for renewal, or equals "refused". If isNew is set, the caller must send the request.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +133,8 @@ func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, is
 	return f, true, false
 }
 
-// token returns an access token. refused is a token that the server just rejected, or "". isOld is true for a cached token.
+// token returns an access token, and whether it came from the cache (isOld). If the server has just rejected a token, pass it as "refused"
+// to get a different one.
 func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
 	for ctx.Err() == nil {
 		f, isNew, isDone := c.rt.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)

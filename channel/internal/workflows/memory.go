@@ -22,8 +22,8 @@ type runMemory struct {
 	forRun *computer // nil before the first activation
 	input  takenInput
 	data   int64 // bytes charged for the run's own data
-	// turn is a lock that keeps 64 concurrent calls from buffering 64 large answers. It is taken before a large input or answer
-	// is read, and released once the run has consumed that data. It also guards the field "reserved".
+	// turn is a lock that lets a run buffer only one large input or answer at a time, however many calls are in flight. It is held from
+	// before the read until the run has consumed the data. It also guards the next field.
 	turn     chan struct{}
 	reserved int64
 }
@@ -33,8 +33,8 @@ const (
 	textCopies = 2
 	// unchargedData is the size below which data is not charged, to avoid taking the budget's lock.
 	unchargedData = 32 << 10
-	// shortText is the length, in bytes, up to which a text is decoded without reserving memory. The decoded form of such a text
-	// cannot be much larger than unchargedData.
+	// shortText is the longest text, in bytes, that is decoded without reserving memory. Decoding inflates data, but a text this short
+	// still ends up near unchargedData at worst.
 	shortText = 1 << 10
 )
 
@@ -82,7 +82,8 @@ func (m *runMemory) fit(bytes int) {
 	m.data = want
 }
 
-// keep sets the memory charge to the size of the run's resulting events, which stay in memory until stored. Nil events are ignored.
+// keep is called when the run stops working. It sets the run's memory charge to the size of the given events, which stay in memory until
+// they are stored. Nil events are ignored.
 func (m *runMemory) keep(events ...*event.Event) {
 	size := 0
 	for _, e := range events {
@@ -99,7 +100,7 @@ type memoryReservation struct {
 	hasTurn bool
 }
 
-// take acquires runMemory.turn if necessary, and reserves the memory to read n more bytes. It may block.
+// take reserves the memory to read n more bytes. It may block, as a run's large reads take turns.
 func (r *memoryReservation) take(ctx context.Context, n int) error {
 	m := r.of
 	if !r.hasTurn {

@@ -38,8 +38,8 @@ type MigratedRun struct {
 	Moves       bool
 	// Stays is the reason why the run cannot be migrated, or nil.
 	Stays error
-	// Busy is set if the run is executing and has not applied the migration yet. This report may then be out of date: the run may
-	// first move past Tasks, finish, or reach a task that cannot be migrated.
+	// Busy means that the run is executing right now, and will migrate later. By then this report may be outdated: the run may have moved
+	// on, finished, or reached a task that cannot be migrated.
 	Busy bool
 }
 
@@ -111,8 +111,8 @@ func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, 
 	return nil
 }
 
-// checkOldNames returns an error if a task to be renamed is not in the definition of any waiting run. If all runs are already
-// migrated it returns nil, so that the same command can be run twice.
+// checkOldNames catches mistyped task renames: each old name must occur in the definition of some waiting run. The check is skipped once
+// all runs are migrated, so that the same command can be run twice.
 func (m *migrator) checkOldNames(ctx context.Context) error {
 	if len(m.Renames) == 0 {
 		return nil
@@ -143,7 +143,8 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			// Clear r.Event to free its memory. Clear r.Key to skip the lookup of the run's late-answer deadlines.
+			// Drop what the migration does not need. The event would use memory, and a set Key would make the search look up the run's
+			// callback deadlines.
 			r.Event, r.Key = nil, ""
 			return true
 		},
@@ -249,7 +250,8 @@ func (m *migrator) store(ctx context.Context, ids []string) error {
 	return nil
 }
 
-// wake wakes parked runs so that they migrate immediately. A run that listens with a wrong filter would never wake on its own.
+// wake wakes the waiting runs, because a run migrates only when it wakes. Left alone, a run whose old definition listens for the wrong
+// events would never do so.
 func (m *migrator) wake(ctx context.Context, all []*trial) error {
 	sending, ctx := errgroup.WithContext(ctx)
 	sending.SetLimit(wakeUpsAtOnce)

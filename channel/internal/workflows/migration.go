@@ -91,8 +91,9 @@ func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Pie
 
 func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
 
-// A migration saves its target definition, because the workflow may change again before a run wakes. The definition is split into
-// signed pieces of definitionPiece bytes, because the payload store keeps only small metadata objects for longer than a day.
+// A migration saves the definition that runs will switch to, because the workflow may change again before they wake. The copy must last
+// long, and the payload store keeps metadata objects beyond a day only if they are small. So it is saved in signed pieces of
+// definitionPiece bytes.
 const (
 	definitionPiece = 15 << 10
 	migrationLasts  = workflow.MaxLife + 24*time.Hour

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// failedAttribute records when a run was first dead-lettered. A redriven run uses it to receive the events missed since then (see
-// waits/overdue.go). Forging the attribute only makes the sender's own run receive older events.
+// failedAttribute records when a run was first dead-lettered, so that after a redrive it can get the events that it has missed (see
+// waits/overdue.go). It needs no signature: a sender who forges it only makes their own run receive older events.
 const failedAttribute = "sidestepfailed"
 
 // noteFailure sets failedAttribute on a failed run's dead letter, if the workflow listens for events.

@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file resumes a run after a crash by replaying its call log. If the run's record looks redelivered, the replay happens
-// right away. Otherwise the run is assumed to be new. If that is wrong, the run's first write to the call log fails with
-// ErrOvertaken before any call is made, and the run restarts with a replay.
+// This file resumes a run after a crash, by replaying the call results in its call log. Only a run whose record looks redelivered starts
+// with a replay; other runs are assumed to be new. A wrong guess is safe. The run's first write to the log then fails with ErrOvertaken
+// before any call is made, and the run restarts with a replay.
 
 const (
-	// rivalTimeout is how long another task may go without writing to the call log before this task takes over the run. The
-	// timeout doubles each time this task loses the run, so that two tasks cannot steal a slow call from each other forever.
+	// rivalTimeout applies when two tasks hold the same run. If the active task logs nothing for this long, the other takes over. A task
+	// doubles its timeout each time it loses the run, so that the two cannot keep interrupting each other's slow call.
 	rivalTimeout = 5 * time.Second
 )
 
@@ -33,8 +33,8 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		// This run may have crashed a process, so always replay it. crashwatch.go numbers a run's computations to identify which
-		// computation crashed, and the numbering must be the same after each restart.
+		// This run may have crashed a process. Crashes are tracked by counting the run's computations (see crashwatch.go), so the run must
+		// take the same path after every restart. Always start with a replay.
 		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
@@ -64,7 +64,8 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	// Check that the run has not finished elsewhere. Even a finished run can have call log entries, written by a stale process.
+	// Entries in the call log do not prove that the run is unfinished: a stale process may have written them after the run ended
+	// elsewhere. So check before continuing.
 	if o := w.checkHold(); o.Verdict != engine.Undecided {
 		return o
 	}
@@ -78,8 +79,8 @@ func (w *activation) recover() engine.Outcome {
 	return r.endAgain()
 }
 
-// awaitRival waits while another copy of the run is executing. It does not wait if the call log's latest entry was written for
-// our own record: then the record was redelivered, so the task that wrote the entry no longer owns it.
+// awaitRival waits while another task is executing the same run, as shown by recent entries in the call log. Entries written for our own
+// record do not count. That record was redelivered to us, so their writer has lost it.
 func (w *activation) awaitRival() error {
 	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
@@ -116,8 +117,8 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// maxGathered is how many bytes of the call log are replayed in one batch. Batching matters because, after a crash, each
-// computation costs two writes to the payload store (see crashwatch.go).
+// maxGathered is how many bytes of the call log are replayed in one batch. After a crash, each batch costs two writes to the payload
+// store, which detect whether it crashes the process again (see crashwatch.go).
 const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
@@ -131,8 +132,8 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition reloads the run with its original definition, if the workflow has changed since the run started. The argument
-// is the run's first write to the call log, whose header identifies that definition. The result is the data after the header.
+// restoreDefinition makes the replay use the definition that the run started with, in case the workflow was edited since. That definition
+// is named in a header of the run's first write to the call log. Pass that write; it is returned without the header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -187,8 +188,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain repeats the outcome of an activation that had already ended before the crash. If that outcome was already stored
-// before the crash, the run now exists twice. Whichever copy continues first wins, and the other is discarded.
+// endAgain handles a replayed run that had already finished, or begun to wait, before the crash. We cannot tell whether that result was
+// stored, so it is produced again. If this duplicates the run, the copy that continues first wins and the other is discarded.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -206,7 +207,7 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	// Park the run, but wake it at once to check the call log, because a duplicate run may have consumed the awaited signals.
+	// The run was waiting for signals, which a duplicate may have taken. Store the run, but wake it at once to recheck the call log.
 	case r.left == noteParked:
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
@@ -223,7 +224,7 @@ func (w *activation) endAsCopy() engine.Outcome {
 	return engine.EndAs(flow.Repeated)
 }
 
-// returnSignals puts this copy's signals back into the mailbox for the surviving copy of the run. It reports whether it succeeded.
+// returnSignals hands back the answers and events that this duplicate run took, for the surviving copy. It reports success.
 func (w *activation) returnSignals() bool {
 	for attempt := 1; ; attempt++ {
 		err := waits.ReturnSignals(w.Input().Lease, w.step)
@@ -233,9 +234,8 @@ func (w *activation) returnSignals() bool {
 	}
 }
 
-// checkHold checks that no other process finished the run while this process was frozen. After a long freeze the call log may
-// have no trace of the run's end, so checkHold asks the backend whether the run's record was acked. It returns Undecided if the
-// run may continue here.
+// checkHold makes sure that no other process finished the run while this one was frozen. It returns Undecided if the run may continue
+// here. After a long freeze the call log may have forgotten the run's end, so we ask the backend whether the run's record was acked.
 func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {

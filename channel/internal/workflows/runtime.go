@@ -204,13 +204,14 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check fails a stored run if its workflow has been replaced by the ordinary step s, which must not see the run's data. It returns
-// Undecided for all other events. That includes another channel's failed run, which s may get as a dead letter sink.
+// Check keeps a workflow run's private state from reaching an ordinary step s that has replaced the workflow. It fails such a run, and
+// returns Undecided for any other event. A run from another channel is let through, because s may be its dead letter sink.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	// Fail only this channel's own runs, and not before they are due for delivery. Until then, the workflow may still be restored.
+	// Leave a run alone while it is paused or sleeping, because its workflow may be restored before it has to continue. Also leave runs of
+	// other channels alone.
 	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) {
 		return engine.Outcome{}
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	// largeRun is the size, in bytes, above which serializing a run costs more than a call.
 	largeRun = 4 << 10
-	// Runs that sleep in memory may use at most 1/shortSleepShare of the step's limit on events in flight. Sleeps up to
-	// negligibleSleep are always allowed, because storing the run would take longer.
+	// A run that sleeps in memory occupies one of its step's in-flight slots, so such runs may take only 1/shortSleepShare of the slots.
+	// Sleeps up to negligibleSleep are exempt, because storing the run would take longer.
 	shortSleepShare = 8
 	negligibleSleep = 10 * time.Millisecond
 )
@@ -39,8 +39,8 @@ func (n *shortSleepers) add(uid string, runs int) int {
 	return n.of[uid]
 }
 
-// shortSleep sleeps in memory until step.Wake or shutdown, and returns Undecided. It stores the run instead if the run is small,
-// too many runs already sleep in memory, or the process is stopping.
+// shortSleep lets a large run sleep in memory, which saves storing it. It returns Undecided at step.Wake or at shutdown. Small runs are
+// stored as for any sleep, and so are large ones if too many are in memory or the process is stopping.
 func (w *activation) shortSleep(step workflow.Step) engine.Outcome {
 	until := step.Wake
 	if w.stopping() || w.run.Size() < largeRun {

@@ -30,7 +30,8 @@ import (
 
 func (w *activation) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
 
-// waitInMailbox parks a run that waits for signals or permits. It returns Undecided if the run should start its ready effects first.
+// waitInMailbox stores a run until it gets an answer, an event, or a permit from a limiter. It returns Undecided if the run should first
+// start the calls in "ready".
 func (w *activation) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	if len(ready) > 0 {
 		if !w.mustStore(ready) {
@@ -77,8 +78,8 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	// Backdate the start of the wait, unless the deadline has already passed. The journal gives an overdue part a grace period of up to
-	// the length of its wait, so an earlier start would wake the run later.
+	// Keep the wait's original start time, but only if the deadline is still ahead. An overdue wait gets a grace period that grows with
+	// the wait's length, so backdating it would delay the wake-up.
 	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}
@@ -116,7 +117,7 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	// Set the next activation's call log ID now, so that it does not depend on the signals, which may differ after a crash.
+	// The run's next call log ID must be the same after a crash. So set it before adding the signals, which may differ.
 	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e)))))
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {

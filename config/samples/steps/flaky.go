@@ -36,7 +36,7 @@ func (f *flaky) handle(ctx context.Context, path string, in cloudevents.Event) (
 	return out, err
 }
 
-// attempt returns the number of this attempt for the key. The count restarts once it exceeds the given number of failures.
+// attempt counts an attempt for key and returns its number, from 1. After the planned failures and one success, the key is forgotten.
 func (f *flaky) attempt(key string, failures int) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()

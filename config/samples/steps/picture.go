@@ -33,8 +33,8 @@ var (
 // edit transforms the picture src, which arrived in the given event.
 type edit func(in cloudevents.Event, src image.Image) image.Image
 
-// picture returns a step that applies the given edit to an event's picture, and replies with the result. The reply's event type ends with
-// the given string.
+// picture turns an image edit into a step, which replies with the edited picture. The done argument is the suffix of the reply's event
+// type.
 func picture(done string, do edit) step {
 	return func(_ context.Context, _ string, in cloudevents.Event) (outcome, error) {
 		src, err := decode(in.Data())

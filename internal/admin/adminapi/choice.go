@@ -22,12 +22,12 @@ type Choice struct {
 	Channel      string
 	Subscription string
 
-	// These fields filter dead letters. Reason is one of Causes, or a case-insensitive substring of the error text. ID, Source
-	// and Type match the event; ID and Source also match the values that its sender originally gave it.
+	// These fields filter dead letters. Reason is one of Causes, or a case-insensitive substring of the error text. ID, Source and Type
+	// are CloudEvent attributes. ID and Source match either the failed event or the event as it was first sent.
 	Reason, ID, Source, Type string
 	// Entry selects a run by its Run.Entry. Only the routes for runs accept it.
 	Entry string
-	// Run selects one of several runs in history that share an id. Only history routes accept it.
+	// Run picks one run when several recorded runs have the same id. Only the history routes accept it.
 	Run string
 	// Task selects the runs that are at this workflow task. Only RunsPath accepts it.
 	Task string
@@ -41,11 +41,11 @@ type Choice struct {
 	// All confirms that an action without any filter is meant to apply to everything.
 	All bool
 
-	// NewestDefinition makes a redrive switch workflow runs to the current definition. Other routes reject it.
+	// NewestDefinition makes failed workflow runs resume with the workflow's current definition. Only a redrive accepts it.
 	NewestDefinition bool
 	// Renames maps old task names to new ones, for a migration or a redrive with NewestDefinition.
 	Renames Renames
-	// SkipRemoved makes a redrive skip the failed step if that step has been removed. Other routes reject it.
+	// SkipRemoved lets a dead letter skip the step at which it failed, if that step has since been removed. Only a redrive accepts it.
 	SkipRemoved bool
 
 	// NamesOnly lists flows quickly by omitting the counts that need a broker query: waiting events and dead letters.
@@ -267,8 +267,8 @@ func bad(format string, v ...any) error {
 	return &Error{Status: http.StatusBadRequest, Text: fmt.Sprintf(format, v...)}
 }
 
-// FlowOfStep returns the flow that a step belongs to, given its channel and its reply channel ("namespace/name"). A Trigger
-// belongs to the Broker that receives its replies.
+// FlowOfStep returns the flow that a step belongs to. A Trigger's channel does not name its Broker, so the Broker is taken from the reply
+// channel ("namespace/name").
 func FlowOfStep(channel, reply string) (flow, kind string) {
 	_, to, _ := strings.Cut(reply, "/")
 	_, own := sequence.OwnerOf(channel)

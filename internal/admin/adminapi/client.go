@@ -74,7 +74,8 @@ func (c *Client) Resume(ctx context.Context, choice Choice) ([]Step, error) {
 	return list[Step](ctx, c, http.MethodPost, ResumePath, choice.Query())
 }
 
-// Objects returns the objects that the process loaded from files, with possible secrets hidden. A dispatcher on a cluster has none.
+// Objects returns the manifests that a standalone dispatcher loaded from files, with likely secrets masked. In a cluster the list is
+// empty.
 func (c *Client) Objects(ctx context.Context) ([]map[string]any, error) {
 	return list[map[string]any](ctx, c, http.MethodGet, ObjectsPath, nil)
 }

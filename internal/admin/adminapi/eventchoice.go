@@ -20,7 +20,7 @@ type EventChoice struct {
 	Troubled bool
 	// Before, if not zero, selects only events last seen before this time.
 	Before time.Time
-	// Names selects events by exact source and id; build it with func Names. If it is set, the other event filters are ignored.
+	// Names selects events by exact source and id, and overrides the other event filters. Build the value with the function Names.
 	Names string
 }
 

@@ -84,8 +84,8 @@ func (h *handler) act(do route, also ...string) http.HandlerFunc {
 // page cannot set it either, because the browser would first send a CORS preflight.
 const CommandHeader = "Sidestep-Command"
 
-// commanded reports whether a request is a command rather than a delivered event. Commands carry CommandHeader. Older releases
-// and "curl -X POST" omit the header, and are recognised by having no body, content type or event attributes.
+// commanded tells an operator's command from an event that was delivered to the admin API. A command has CommandHeader. For older clients
+// and "curl -X POST", an empty request without event headers counts too.
 func commanded(r *http.Request) bool {
 	if r.Header.Get(CommandHeader) != "" {
 		return true

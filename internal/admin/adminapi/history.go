@@ -78,7 +78,8 @@ type Hop struct {
 	// For lists the Trigger subscriptions that a Broker stored the event for, as comma-separated "namespace/name". A trailing
 	// "..." means that the list is truncated.
 	For string `json:"for,omitempty"`
-	// Late marks the hops of an asynchronous call: the step's promise to answer later, and the start and end of the wait.
+	// Late is set on hops that belong to an asynchronous call: the step's 202 response, and the start and end of the wait for its real
+	// answer.
 	Late bool `json:"late,omitempty"`
 	// Due is when a stored event should be delivered. Nil means immediately.
 	Due *time.Time `json:"due,omitempty"`
@@ -86,20 +87,20 @@ type Hop struct {
 	Ending string `json:"ending,omitempty"`
 	// Why is a readable reason for the failure. It is empty if the attempt succeeded.
 	Why string `json:"why,omitempty"`
-	// Pod is the pod that ran the step. Spilled is the reason why the event stopped passing directly from step to step here.
+	// Pod is the pod that ran the step. Spilled, if set, says why the event could not be passed straight from one step to the next here.
 	Pod     string `json:"pod,omitempty"`
 	Spilled string `json:"spilled,omitempty"`
 	// Missed counts the hops dropped from the live stream before this one, because the reader could not keep up.
 	Missed int64 `json:"missed,omitempty"`
-	// Omitted counts the calls cut from a long timeline just before this hop. The tasks that they started are added to Began.
+	// Omitted is how many calls before this hop were left out to shorten the timeline. Their workflow tasks are still listed in Began.
 	Omitted int `json:"omitted,omitempty"`
 	// Input and Output are the call's data from history. They are set only on request.
 	Input  *history.Data `json:"input,omitempty"`
 	Output *history.Data `json:"output,omitempty"`
 
-	// UnderWay is set if the attempt is still in flight; Took is then its duration so far. Called is when the call got a concurrency slot
-	// and its Timeout started, or nil while the call waits for a slot. Steps is how many consecutive steps the called pod may run before
-	// it responds, or 0 for a call to a single step.
+	// These fields describe an attempt that is still in flight (UnderWay), whose Took is the duration so far. Called is when its Timeout
+	// started, or nil while it waits for a concurrency slot. Steps is how many steps the called pod may run before it responds; 0 for a
+	// plain call.
 	UnderWay bool          `json:"underWay,omitempty"`
 	Called   *time.Time    `json:"called,omitempty"`
 	Timeout  time.Duration `json:"timeoutNs,omitempty"`
@@ -124,7 +125,8 @@ const (
 	Repeat   = "repeat"   // a duplicate of an accepted event; it started no run
 	Dropped  = "dropped"  // deleted without having been delivered
 	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
-	// LeftOut means that the event skipped a removed step. Hop.Subscription is where the event waited, not the removed step.
+	// LeftOut means that the event skipped a step that was removed from its flow. Hop.Subscription then names where the event was stored,
+	// not the skipped step.
 	LeftOut  = "left-out"
 	WayEnded = "way-ended" // the flow was changed, and has neither a further step nor a reply to send the answer to
 
@@ -160,18 +162,18 @@ func (h *Hop) IsCall() bool {
 type Seen struct {
 	// Since is the time from which all delivery attempts (hops) are still in memory. Older hops may have been evicted.
 	Since time.Time `json:"since"`
-	// Bytes is the memory used for hops, and MaxBytes is its limit; a limit of 0 disables recording. Sample is the fraction of
-	// ordinary events, from 0 to 1, that are retained for longer.
+	// Bytes is the memory that recorded delivery attempts use, and MaxBytes is its limit; 0 turns recording off. Sample is the fraction (0
+	// to 1) of trouble-free events that are kept longer than the rest.
 	Bytes    int64   `json:"bytes"`
 	MaxBytes int64   `json:"maxBytes"`
 	Sample   float64 `json:"sample"`
 	Events   []Event `json:"events"`
-	// Searched is set if the store was searched for the chosen id. Stored lists the runs found only there, and not in memory.
+	// Searched is set if the stored events, too, were searched for the id. Stored lists the matches that are not in Events.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
 	// Older is the EventChoice.Before value for the next page, or nil on the last page.
 	Older *time.Time `json:"older,omitempty"`
-	// Reach, More and Next have the same meaning as in Recorded. They are set only if the history database was queried.
+	// These fields are set only if the history database was queried. See Recorded for their meaning.
 	Reach *Reach `json:"reach,omitempty"`
 	More  bool   `json:"more,omitempty"`
 	Next  string `json:"next,omitempty"`
@@ -206,8 +208,8 @@ type Activity struct {
 	Channel      string  `json:"channel"`
 	Subscription string  `json:"subscription"`
 	Seconds      float64 `json:"seconds"`
-	// Calls counts all calls to the step. Failed counts the failures, and InPod the calls run in a pod shared with other steps.
-	// Direct counts short-circuited calls, whose event came straight from the previous step instead of the log.
+	// Calls counts all calls to the step, and the other fields count subsets. InPod calls ran in a pod shared with other steps. Direct
+	// calls got their event straight from the previous step, not from the log.
 	Calls  int64 `json:"calls"`
 	Failed int64 `json:"failed"`
 	InPod  int64 `json:"inPod"`

@@ -20,26 +20,26 @@ const (
 
 // Join is where the answers of a Parallel's branches, or the events of a Trigger, wait for each other.
 type Join struct {
-	// Flow, Channel and Subscription name the Parallel's first branch, or the Trigger, as in Step.
+	// Flow, Channel and Subscription identify the step that owns the join, as in Step. That step is the Trigger, or a Parallel's first
+	// branch.
 	Flow         string `json:"flow,omitempty"`
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
 	// Name is the name of the Parallel or the Trigger.
 	Name string `json:"name"`
-	// Parts lists the branch names of a Parallel, or the event types of a Trigger. By is the attribute that a Trigger joins on.
-	// Parts, By and Within are empty for a removed join.
+	// Parts is what the join waits for: a Parallel's branch names, or a Trigger's event types. By is the attribute by which a Trigger
+	// groups events. Parts, By and Within are empty once the join has been removed.
 	Parts  []string      `json:"parts,omitempty"`
 	By     string        `json:"by,omitempty"`
 	Within time.Duration `json:"withinNs,omitempty"`
 	// Continues is set if a join that times out forwards the parts that have arrived. If it is not set, those parts become a dead
 	// letter.
 	Continues bool `json:"continues,omitempty"`
-	// AnswersWithin is the time limit of a step that answers asynchronously. The join then pairs each event with its answer.
+	// AnswersWithin is set if this join is where events wait for a step's asynchronous answers. It is how long the step may take.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
-	// Workflow is set if the join belongs to a workflow. It then holds waiting runs, and the answers and events sent to them.
+	// Workflow is set if this join is where a workflow's runs wait for the answers and events sent to them.
 	Workflow bool `json:"workflow,omitempty"`
-	// Leads is set if the queried process is the join's leader. Unknown is set if that process may be unable to see some waiting
-	// events.
+	// Leads is set if the responding process is the join's leader. Unknown warns that this report may miss some waiting events.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
 	// Keys is the total number of waits. Waits lists the waits that match the query.
@@ -49,7 +49,8 @@ type Join struct {
 
 // Wait is an incomplete join for one key: only some of its parts have arrived.
 type Wait struct {
-	// Key is a hash that identifies the wait. ID is the attribute value that a Trigger joins on or, for a Parallel, the event's id.
+	// Key is a hash that identifies the wait. ID is what the events have in common: the joined attribute's value for a Trigger, or the
+	// event id for a Parallel.
 	Key   string     `json:"key"`
 	ID    string     `json:"id"`
 	Since time.Time  `json:"since"`
@@ -57,14 +58,14 @@ type Wait struct {
 	Parts []WaitPart `json:"parts"`
 	// RunID is the event's original id, if it differs from ID.
 	RunID string `json:"runId,omitempty"`
-	// Late is the name of the step whose late answer is awaited. It is empty for other waits.
+	// Late names the step whose asynchronous answer this wait is for. It is empty for other kinds of wait.
 	Late string `json:"late,omitempty"`
 }
 
 // WaitPart is the state of one expected part of a join: a branch or an event type.
 type WaitPart struct {
 	Name string `json:"name"`
-	// Outcome is one of: arrived, missing, unwanted, empty, failed or lost. Joined events use the same values.
+	// Outcome is arrived, missing, unwanted, empty, failed or lost. The event that a finished join emits uses the same words.
 	Outcome string `json:"outcome"`
 	// ID and Source identify the event that has arrived.
 	ID     string `json:"id,omitempty"`
@@ -92,7 +93,8 @@ type Ended struct {
 	Waits int `json:"waits"`
 }
 
-// WaitChoice selects incomplete joins. Its ID matches Wait.ID, or the event id or run id of any part that has arrived.
+// WaitChoice selects joins that are still waiting for events. Choice.ID may be a Wait.ID, or the event id or run id of an event that has
+// arrived.
 type WaitChoice struct {
 	Choice
 	// Keys are values of Wait.Key.

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// poolBytes is the size of each memory pool. budget.Usage adds a reserve on top, so that one namespace cannot starve the others.
+	// poolBytes is the size of each memory pool. It excludes the reserve that budget.Usage adds to keep one namespace from starving the
+	// others.
 	poolBytes = 64 << 20
 	// maxAnswerBytes limits the size of a response, and is far above any page of a list. A larger response fails; it is not truncated.
 	maxAnswerBytes = 64 << 20
@@ -54,7 +55,7 @@ type Limiter struct {
 
 type limiterKey struct{}
 
-// Wrap puts l in the request context for Limited to use. Limits are applied per route, because only the route knows the
+// Wrap only puts l in the request context. Each route applies the limits by calling Limited, because only the route knows the request's
 // authorised namespace.
 func (l *Limiter) Wrap(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,7 +13,7 @@ import (
 // The routes that migrate waiting runs to the newest definition. MigratePath returns one Migration; MigratedPath returns nothing.
 const (
 	MigratePath = "/api/v1/runs/migrate"
-	// MigratedPath tells a process that another process has migrated runs. This only makes it find out sooner.
+	// MigratedPath notifies a process that another one has migrated runs. Without the notice, the process finds out later by itself.
 	MigratedPath = "/api/v1/runs/migrated"
 )
 
@@ -24,7 +24,7 @@ type Migration struct {
 	Moved   int `json:"moved"`
 	Stay    int `json:"stay"`
 	Current int `json:"current"`
-	// Busy counts the runs that are executing or about to. They migrate after their calls, if they then fit the new definition.
+	// Busy counts the runs that are executing or about to. Each migrates once its current calls end, if it then fits the new definition.
 	Busy int `json:"busy,omitempty"`
 	// Groups summarises the runs that move and the runs that stay, with up to MostGroups groups of each kind.
 	Groups []MigratedRuns `json:"groups,omitempty"`

@@ -10,7 +10,7 @@ type Now struct {
 	Text  string `json:"text"`
 	// Do is the suggested next command for the operator.
 	Do string `json:"do,omitempty"`
-	// Entry distinguishes runs that share an id. It is set if the run was found in the store.
+	// Entry is the run's internal ID, which tells apart runs with the same event id. It is set if the run was found in the store.
 	Entry string `json:"entry,omitempty"`
 	// Since is when the event entered this state. Next is when the next attempt is due. Until is when the current attempt times out.
 	Since time.Time  `json:"since"`
@@ -39,13 +39,14 @@ type Now struct {
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// Caught describes the first few errors that the run's catch clauses handled. It is set only for runs in history.
 	Caught []string `json:"caught,omitempty"`
-	// Seen lists, in order, the steps that have answered successfully. It also lists removed steps that answered with an error.
+	// Seen lists, in order, the steps that have handled the event successfully. A step that has since been removed is listed even if it
+	// returned an error.
 	Seen []string `json:"seenBy"`
-	// LeftOut lists the steps that the event skipped because they were removed. One RemovedStep stands for all unknown names.
+	// LeftOut lists the removed steps that the event skipped. Steps whose names are no longer known share a single entry, RemovedStep.
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State, which may also be Faulted. To match run history, Done is displayed as "completed" and NotKnown as "unknown".
+// Values of Now.State; Faulted is another. Users see Done as "completed" and NotKnown as "unknown", the words that run history uses.
 const (
 	Waiting   = "waiting"   // stored, and not yet sent to its step
 	AtStep    = "under way" // a step is processing the event

@@ -23,8 +23,8 @@ func pausedNames(annotation string) []string {
 	return strings.FieldsFunc(annotation, func(r rune) bool { return r == ',' || r == ' ' })
 }
 
-// SetPaused returns the annotation's new value after pausing or resuming the subscriptions listed in "some". "all" must list
-// every subscription of the channel. An empty result means that the annotation should be removed.
+// SetPaused returns the annotation's value after pausing or resuming subscriptions, or "" if the annotation should be removed. Pass every
+// subscription of the channel in all, and the ones to change in some.
 func SetPaused(annotation string, all, some []string, paused bool) string {
 	now := make([]string, 0, len(all))
 	for _, name := range all {

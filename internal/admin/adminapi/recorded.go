@@ -46,17 +46,17 @@ type Recorded struct {
 // RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries is the Choice.After value that fetches the run's next page of entries. A long run is first returned without its middle
-	// entries. NextEntries then points to the very first entry, so that the client can reread the whole run in order.
+	// NextEntries is the cursor (Choice.After) for the next page of the run's entries. The first response for a long run has only its
+	// start and end. Its cursor points back to the first entry, so paging yields the whole run in order.
 	NextEntries string `json:"nextEntries,omitempty"`
-	// Whole is set by a client that has read all pages of entries, so that the timeline is not shortened.
+	// Whole keeps the timeline from being shortened. A client sets it after reading all pages of entries.
 	Whole bool `json:"-"`
 	// Tasks lists the tasks of the last definition that a workflow run followed.
 	Tasks []Task `json:"tasks,omitempty"`
 	// HasData is set if history stores the run's data, even if the request did not ask for it.
 	HasData bool `json:"hasData,omitempty"`
-	// Env is the run's $env. Secrets has a made-up value for each secret key that the workflow reads. Both are for building a
-	// test case, and are set only if data was requested.
+	// Env and Secrets are for turning the run into a test, and are set only if data was requested. Env is the run's $env. Secrets has a
+	// dummy value for each secret that the workflow reads.
 	Env     map[string]string            `json:"env,omitempty"`
 	Secrets map[string]map[string]string `json:"secrets,omitempty"`
 	// SeesBytes is set if the workflow may depend on the exact bytes of a JSON response, not just on its value.
@@ -112,9 +112,10 @@ type Archive interface {
 	Counts(ctx context.Context, c Choice, f RunFilter, by history.Grouping) ([]history.Count, error)
 	// Recorded returns the runs with the chosen ID, optionally including their data.
 	Recorded(ctx context.Context, c Choice, data bool) (Recorded, error)
-	// Forget erases the runs with the chosen ID. They must have one sender, and must all have ended.
+	// Forget erases the runs with the chosen ID. It fails if they have different sources, or if any is still running.
 	Forget(ctx context.Context, c Choice) (Forgotten, error)
-	// Forgotten hides the recent calls of the runs with the chosen Namespace, Source and ID.
+	// Forgotten tells this process that another one has erased the runs with c's Namespace, Source and ID. It then hides their calls that
+	// are still in its memory.
 	Forgotten(ctx context.Context, c Choice) error
 }
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// ReleasePath unblocks events that wait for a newer version of their flow. They continue with the version that this process has.
+// ReleasePath unblocks events that need a newer version of their flow than this process has. They then run with this process's version.
 const ReleasePath = "/api/v1/release"
 
 // ReleaseHandler serves ReleasePath. A nil guard admits every caller.

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The routes for the leftover events of removed flows. Only a standalone process, configured by files, serves them. On a cluster,
-// such events are managed through the SidestepChannels that carry RemovedAnnotation.
+// These routes manage the events that removed flows have left behind, in standalone mode only. In a cluster, use the SidestepChannels that
+// have RemovedAnnotation.
 const (
 	RemovedPath        = "/api/v1/removed"
 	DeliverRemovedPath = "/api/v1/removed/deliver"
@@ -93,9 +93,8 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	return err
 }
 
-// NextChannel returns the channel that follows a subscription. In a Sequence that is the next step's channel, and after a
-// Parallel's filter it is the branch's channel. In other cases it returns "". It also returns a channel for a Sequence's last
-// step, although that step really sends to the flow's reply.
+// NextChannel derives, from names alone, the channel that gets a step's answers: the next one in a Sequence, or the branch after a
+// Parallel's filter. For other steps it returns "". Names do not show where a Sequence ends, so even its last step gets a next channel.
 func NextChannel(channel, subscription string) string {
 	name, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, subscription); {

@@ -37,8 +37,8 @@ type Delivered struct {
 	Last   *time.Time `json:"last,omitempty"`
 }
 
-// Replay adds a time range and a destination to a Choice of events to resend. If the Choice names a flow but no step, it selects
-// the events that entered the flow.
+// Replay holds the options for resending delivered events, in addition to a Choice. Choosing a flow without a step resends the events that
+// entered the flow.
 type Replay struct {
 	// Since and Until bound the delivery time. A zero value leaves that end open.
 	Since, Until time.Time

@@ -42,12 +42,12 @@ type Run struct {
 	// Since is when the wait began. Until is when it ends by itself, or nil if it has no known end.
 	Since time.Time  `json:"since"`
 	Until *time.Time `json:"until,omitempty"`
-	// Join and Wait are the Join.Name and Wait.ID of a run waiting in a join. Missing lists the parts that have not arrived.
+	// For a run that waits in a join, these give the Join.Name, the Wait.ID, and the branches or event types still missing.
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	// Limit names the limit that the run is waiting for. For a Service's limit, the name is the Service's limit-by annotation or
-	// address. Key is the run's key, if the limit applies per key.
+	// Limit names the rate or concurrency limit that holds the run back. A Service's limit is named after its limit-by annotation, or else
+	// its address. Key is the run's key under a per-key limit.
 	Limit string `json:"limit,omitempty"`
 	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
@@ -90,8 +90,8 @@ func RunReasons() []string {
 	return []string{ForTurn, ForStep, ForLimit, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
-// WithAttempts updates each run that has a call in flight to show the step being called. The store alone may show an earlier step, because
-// an event that passes directly from step to step stays stored in the first step's log.
+// WithAttempts corrects each run's step, using the calls in flight. The step read from storage can be out of date, because an event is not
+// stored again when it goes straight to the next step.
 func WithAttempts(runs []Run, attempts []Attempt) {
 	byRecord := make(map[[2]string]*Attempt, len(attempts))
 	tasks := make(map[[2]string][]string)
@@ -124,9 +124,10 @@ type RunKeeper interface {
 	Migrator
 	// Runs lists the chosen runs, grouped by step. If data is set, it includes the attributes and data of their events.
 	Runs(ctx context.Context, c Choice, data bool) ([]Run, error)
-	// Cancel cancels the chosen run. If wait is true, Cancel blocks until all processes know. If not, the caller must notify them.
+	// Cancel cancels the chosen run. With wait, it blocks until every dispatcher knows of the cancellation. Without wait, the caller must
+	// notify them.
 	Cancel(ctx context.Context, c Choice, wait bool) (Run, error)
-	// Cancelled notifies the process that the run identified by c.Namespace and c.Entry has been cancelled.
+	// Cancelled tells this process that another one has cancelled a run. The run is identified by c.Namespace and c.Entry.
 	Cancelled(ctx context.Context, c Choice) error
 }
 

@@ -9,7 +9,8 @@ import (
 type Servers struct {
 	Target string `json:"target,omitempty"`
 	Pods   []Pod  `json:"pods,omitempty"`
-	// ByURL, if set, says why calls go to the Service's URL rather than straight to a pod. Warning says why a per-pod limit is ignored.
+	// ByURL is the reason, if any, why calls use the Service's URL instead of pod addresses. Warning is the reason why a per-pod limit is
+	// not enforced.
 	ByURL   string `json:"byUrl,omitempty"`
 	Warning string `json:"warning,omitempty"`
 }

@@ -17,8 +17,8 @@ const (
 	ObjectsPath     = "/api/v1/objects" // served only in standalone mode; on a cluster, query the API server
 )
 
-// Step is a subscription of a channel: where its events go, and its backlog. A channel without
-// subscriptions has one Step without a Subscription.
+// Step describes one subscription: where its events go, and its backlog. A channel with no subscriptions is listed as one Step whose
+// Subscription is empty.
 type Step struct {
 	// Flow is the "namespace/name" of the step's flow, and Kind is its kind, such as Sequence. Both are empty for a standalone channel.
 	Flow string `json:"flow,omitempty"`
@@ -30,14 +30,14 @@ type Step struct {
 	// Trigger's filter, and is empty if the Trigger accepts all events.
 	Name   string `json:"name,omitempty"`
 	Filter string `json:"filter,omitempty"`
-	// PartName labels the step's answer in the event that a join produces. If PartName is empty, the label is Name.
+	// PartName is the label of this step's answer when a join combines several answers into one event. It defaults to Name.
 	PartName string `json:"partName,omitempty"`
 	// CallsFlow is the "namespace/name" of a flow that the step calls instead of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
 	// Workflow is set if the step runs a workflow instead of calling a Destination. WorkflowsPath lists its tasks.
 	Workflow bool `json:"workflow,omitempty"`
-	// Destination is the address to call, or empty if events go straight to Reply. Reply and DeadLetterSink are optional, and
-	// each is an address or a channel's "namespace/name". Possible secrets in addresses are hidden.
+	// Destination is the address to call; if empty, events go straight to Reply. Reply and DeadLetterSink each hold an address, a
+	// channel's "namespace/name", or nothing. Likely secrets in addresses are masked.
 	Destination    string `json:"destination,omitempty"`
 	Reply          string `json:"reply,omitempty"`
 	DeadLetterSink string `json:"deadLetterSink,omitempty"`
@@ -58,29 +58,31 @@ type Step struct {
 	Waiting int64 `json:"waiting"`
 	// Later counts the events that request delayed delivery. They are not included in Lag.
 	Later int64 `json:"later,omitempty"`
-	// Unanswered counts the runs waiting for the step's asynchronous answer, and Unjoined counts the runs waiting in its join.
-	// Neither is included in Lag. Both kinds are stored in the step's join, so only the join's leader process reports them.
+	// Unanswered counts the runs that wait for the step's asynchronous answer. Unjoined counts those that wait for other branches or
+	// events. Lag includes neither. Only the process that leads the step's join can see and report them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
-	// Limited counts the runs waiting for a per-key limit. Like Unanswered, it is not in Lag, and only the leader reports it.
+	// Limited counts the runs held back by a per-key rate or concurrency limit. They are not included in Lag, and only the leader process
+	// reports them.
 	Limited int64 `json:"limited,omitempty"`
-	// UnansweredFormer is set if runs still await asynchronous answers, but the step has since been changed to answer directly.
+	// UnansweredFormer is set if the step was changed from asynchronous to synchronous, and runs from before the change still await their
+	// answers.
 	UnansweredFormer bool `json:"unansweredFormer,omitempty"`
 	// InFlight counts the events that the queried process is working on.
 	InFlight int `json:"inFlight"`
-	// Attempts counts the queried process's in-flight calls to the step. AttemptSince is their earliest start, and AttemptUntil
-	// their earliest timeout. Each is nil if there is none.
+	// Attempts counts the calls to the step that the responding process has in flight. AttemptSince is when the oldest began, and
+	// AttemptUntil is the next timeout. Either is nil if there is none.
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// An event that passes directly between steps stays unacked in the first step's log, and so counts in that step's Lag. Passed counts
-	// the events in this step's Lag that have moved on to a later step. Arrived counts the events that are at this step, but in an earlier
-	// step's Lag. Both cover only the queried process.
+	// Passed and Arrived correct Lag for events that go straight from step to step, while they stay unacked in the first step's log.
+	// Passed events count in this step's Lag, but are already at a later step. Arrived events are here, but count in an earlier step's
+	// Lag. Both cover only the responding process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
 	DeadLetters int64 `json:"deadLetters"`
-	// DeadOfRemoved is how many of DeadLetters belong to a removed step, and are merely stored at this step.
+	// DeadOfRemoved is how many of the DeadLetters stored here failed at another step, which has since been removed.
 	DeadOfRemoved int64 `json:"deadOfRemoved,omitempty"`
 	// Paused is set while events are stored but not delivered.
 	Paused bool `json:"paused"`
@@ -90,11 +92,12 @@ type Step struct {
 	Servers []Servers `json:"servers,omitempty"`
 	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
-	// Next is the following step's subscription. It is set only if a pod that runs both steps may pass events on directly.
+	// Next is the following step's subscription. It is set only if events could go straight there, were both steps in one pod.
 	Next string `json:"next,omitempty"`
 	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
 	Apart string `json:"apart,omitempty"`
-	// StandIn says why the Knative Service that "sidestep colocate" created for this step is not used, and how to fix that.
+	// StandIn is a warning that this step's colocated copy, a Knative Service made by "sidestep colocate", is not being used. It gives the
+	// reason and the fix.
 	StandIn string `json:"standIn,omitempty"`
 	// Proxies estimates how many proxies, of Knative Serving or a mesh, a call to the step passes through.
 	Proxies int `json:"proxies,omitempty"`
@@ -113,7 +116,7 @@ type Step struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Here counts the events at the step or waiting for it, regardless of which step's log stores them.
+// Here counts the events that are at this step or waiting for it. Unlike Lag, it goes by where an event is, not by where it is stored.
 func (s *Step) Here() int64 { return max(s.Attempts, s.Lag-s.Passed+s.Arrived) }
 
 // Limit caps the load on a step. All steps of the same Service share the limit.
@@ -139,8 +142,8 @@ type DeadLetter struct {
 	Task string `json:"task,omitempty"`
 	// Answered is set if the step succeeded but its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
-	// InJoin is set if the step is in a Parallel whose join was told of the failure. After a redrive, the step's answer is
-	// accepted only if that join has not finished yet.
+	// InJoin is set if the failed step is in a Parallel's branch, and the Parallel's join knows of the failure. If that join has finished,
+	// it will not accept the answer from a redrive.
 	InJoin bool `json:"inJoin,omitempty"`
 	// Cursor is the position in the list. Pass it as Choice.After to get the following dead letters.
 	Cursor string `json:"cursor,omitempty"`
@@ -183,14 +186,14 @@ func Causes() []string {
 
 // Progress reports how far a redrive, drop or replay has got.
 type Progress struct {
-	// "Of" counts all stored dead letters. Looked is how many were examined so far, and Done is how many were resent or dropped.
+	// The action has examined Looked out of a total of Of stored dead letters, and has resent or dropped Done of them.
 	Of     int64 `json:"of"`
 	Looked int64 `json:"looked"`
 	Done   int64 `json:"done"`
 	// Failed counts the selected events that could not be processed and remain unchanged. Why is the first error.
 	Failed int64  `json:"failed,omitempty"`
 	Why    string `json:"why,omitempty"`
-	// OrderLost is set if events of a PerKey channel were resent. They arrive after newer events with the same key.
+	// OrderLost warns that events were resent on a channel that is ordered by key. They now arrive after newer events with the same key.
 	OrderLost bool `json:"orderLost,omitempty"`
 	// Resume is the value for Replay.Resume that continues an unfinished replay.
 	Resume string `json:"resume,omitempty"`

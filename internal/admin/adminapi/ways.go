@@ -12,7 +12,8 @@ import (
 // maxHops limits the number of hops in one event's timeline.
 const maxHops = 1000
 
-// Ways groups hops from one or more processes into one timeline per event. A timeline begins at ingress and follows the steps' answers.
+// Ways groups delivery attempts (hops), from any number of processes, into one timeline per incoming event. A step's answer continues the
+// timeline of its input.
 func Ways(hops []Hop) []Event {
 	hops = slices.Clone(hops)
 	slices.SortStableFunc(hops, func(a, b Hop) int { return a.Start.Compare(b.Start) })
@@ -120,8 +121,8 @@ type visit struct{ source, id, flow string }
 
 func (v visit) anywhere() visit { return visit{v.source, v.id, ""} }
 
-// visited returns a key for the flow that a channel ("namespace/name") belongs to. All Brokers and Triggers of a namespace share
-// one key, because the name of a Trigger's channel does not reveal its Broker.
+// visited returns a map key for the flow that owns a channel ("namespace/name"). A Trigger's channel does not name its Broker, so all
+// Brokers and Triggers of a namespace count as one flow.
 func visited(channel string) string {
 	switch flow, kind := sequence.OwnerOf(channel); kind {
 	case "":
@@ -149,8 +150,8 @@ func (e *Event) Last() (last time.Time) {
 // End returns when the attempt was over.
 func (h *Hop) End() time.Time { return h.Start.Add(h.Took) }
 
-// Newest returns up to limit matching events, the most recently seen first. Further events with the same timestamp as the last
-// one are included too, because the next page starts before that timestamp and would miss them.
+// Newest returns a page of matching events, the most recently seen first. The next page continues by timestamp, so events with equal
+// timestamps stay on one page, even if that exceeds limit.
 func (c *Choice) Newest(events []Event, limit int) []Event {
 	events = slices.DeleteFunc(events, func(e Event) bool {
 		return !c.Events.Before.IsZero() && !e.Last().Before(c.Events.Before) ||

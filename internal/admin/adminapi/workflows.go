@@ -20,8 +20,8 @@ type Workflow struct {
 	// Activity holds one process's recent counts, keyed by Task.Path and omitting idle tasks. Seconds is the length of the window.
 	Seconds  float64                 `json:"seconds"`
 	Activity map[string]TaskActivity `json:"activity,omitempty"`
-	// Stored counts the stored runs, keyed by Task.Path; runs of older definitions may have other paths. Partly is set if the
-	// counts are incomplete, because there are more than MostCounted runs or the store did not respond.
+	// Stored counts the runs in storage by the task they are at (Task.Path). Runs of an older definition may be at tasks that no longer
+	// exist. Partly means that counting stopped early, at MostCounted runs or because the store did not respond.
 	Stored map[string]StoredAtTask `json:"stored,omitempty"`
 	Partly bool                    `json:"partly,omitempty"`
 }
@@ -62,8 +62,8 @@ type Begun struct {
 	Times int    `json:"times"`
 }
 
-// TaskActivity counts a task's starts, calls and failed calls. Took is the total duration of the calls. Faults counts the runs
-// that failed at the task, and UnderWay the runs with a call in flight.
+// TaskActivity holds one workflow task's counters. Failed counts failed calls, while Faults counts runs that failed at the task. Took is
+// the sum of the calls' durations, and UnderWay counts runs with a call in flight.
 type TaskActivity struct {
 	Begun    int64         `json:"begun,omitempty"`
 	Calls    int64         `json:"calls,omitempty"`

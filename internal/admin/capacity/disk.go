@@ -48,8 +48,8 @@ type DiskUse struct {
 
 func (l *Load) syncs() bool { return l.Disk.Sync > 0 && l.Broker != Kafka }
 
-// diskUse returns the load per disk, given the number of disks. When a disk nears its sync limit, each sync takes longer and
-// therefore covers more records.
+// diskUse returns the load on each of the given number of disks. An overloaded disk syncs more slowly, which batches more records per
+// sync. To model that, the loop lengthens the sync until the disk keeps up.
 func (l *Load) diskUse(disks int) *DiskUse {
 	for sync := l.Disk.Sync; ; sync = min(sync+sync/16+1, l.slowestSync()) {
 		u := l.allDisks(sync)
@@ -65,8 +65,8 @@ func (l *Load) slowestSync() time.Duration { return max(l.Disk.Sync, slowSync) }
 // allDisks returns the combined load on all disks, given the duration of one sync.
 func (l *Load) allDisks(sync time.Duration) DiskUse {
 	records, logs := l.Events*float64(l.writes()), float64(l.Channels/l.Steps*l.writes())
-	// shared returns the total syncs per second if the records are spread over the given number of files, and each file can sync maxRate
-	// times a second. Records that arrive during one sync share the next sync.
+	// shared estimates the total fsyncs per second with group commit: records that arrive during one sync share the next. The records are
+	// spread evenly over the files, and each file can sync maxRate times a second.
 	shared := func(files, maxRate float64) float64 { return records / (1 + records/files/maxRate) }
 	maxRate, used := 1/sync.Seconds(), min(logs, streams)
 	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)
@@ -74,7 +74,7 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 		positions = positionsCopied
 	}
 	u := DiskUse{Syncs: shared(used, maxRate) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
-	// Each write waits for its own sync. If the stream is already syncing, it first waits half a sync more on average.
+	// A write waits for one full sync. If a sync is already running, the write also waits for the rest of that one: half, on average.
 	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, maxRate)/used/maxRate/2))
 	switch {
 	case l.Size > inLog && l.Broker == Embedded: // large payloads are files on this disk; add two syncs each, for file and folder

@@ -82,7 +82,8 @@ type Plan struct {
 	Brokers     Group `json:"brokers"` // none for Embedded
 	// Written is the bytes per second written to each replica of the logs or, for large events, to the payload store.
 	Written float64 `json:"writtenBytesPerSecond"`
-	// Disk is nil if nothing is synced. DiskBound is set if the disks, rather than the CPUs, determine the number of brokers.
+	// Disk is the load on the disks, or nil if writes are not fsynced. DiskBound means that disk load, not CPU, decides the number of
+	// brokers.
 	Disk      *DiskUse `json:"disk,omitempty"`
 	DiskBound bool     `json:"diskBound,omitempty"`
 	// Partitions is how many partitions the busiest channel needs so that it overloads no single dispatcher or broker.
@@ -178,8 +179,8 @@ func (l *Load) brokers(need float64) int {
 	return spread(need, l.Zones, l.Copies)
 }
 
-// spread returns how many processes to run so that "need" of them remain after the loss of a zone. With a single zone, it allows
-// for the loss of one process. The result is at least minimum.
+// spread returns how many processes to run, at least minimum, so that the needed number survives a zone outage. With one zone, it plans
+// for losing one process.
 func spread(need float64, zones, minimum int) int {
 	n := max(minimum, ceil(need))
 	for ; ; n++ {
@@ -209,7 +210,7 @@ func (l *Load) cost() (dispatcher, broker float64) {
 	if mode == Colocated {
 		mode, factor = Always, colocated
 	}
-	// Take the maximum over smaller sizes too, so that measurement noise never makes a larger event or an extra step cheaper.
+	// Benchmarks are noisy. The max calls make sure that a larger event, or an extra step, never comes out cheaper.
 	at := func(size int64) (d, b float64) {
 		more := float64(l.Steps-1) / (measuredSteps - 1)
 		for _, s := range sizes {
@@ -237,9 +238,8 @@ func (l *Load) cost() (dispatcher, broker float64) {
 // measuredSteps is the number of steps in the longer of the two measured flows.
 const measuredSteps = 5
 
-// neighbours returns the two benchmarked event sizes to interpolate between, normally the two nearest to the given size. Only the largest
-// size was benchmarked with the payload store. So for an event that goes to that store, neighbours returns the smallest and the largest
-// size.
+// neighbours returns the two benchmarked event sizes to interpolate between, normally the nearest two. Events that need the payload store
+// get the smallest and the largest, because only the largest was benchmarked with that store.
 func neighbours(size int64) (low, high int64) {
 	logged := slices.DeleteFunc(slices.Clone(sizes), func(s int64) bool { return s > inLog })
 	if size > inLog && len(logged) < len(sizes) {
@@ -278,8 +278,8 @@ func (l *Load) memory() int64 {
 	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + recentPayloads
 }
 
-// A load counts as unmeasured above manyMore times the benchmarked event rate. At such rates brokers write larger batches, so the plan may
-// overestimate the number of brokers.
+// manyMore is how many times the benchmarked event rate a load may reach before the plan warns that it is unmeasured. Brokers batch more
+// at such rates, so fewer may be needed than planned.
 const manyMore = 10
 
 func (l *Load) unmeasured(dispatchers int) (all []string) {

@@ -36,8 +36,8 @@ type Report struct {
 	Cores float64
 	// Events is how many events per second the dispatcher consumed from logs.
 	Events float64
-	// Places is the fraction of concurrency slots in use at the busiest step, from 0 to 1. Steps that slow down under more
-	// concurrency are ignored.
+	// Places is how close the busiest step is to its concurrency limit, from 0 to 1. It ignores steps that more concurrent calls would
+	// only slow down.
 	Places float64
 }
 
@@ -82,7 +82,8 @@ const (
 	tolerance = 0.1
 	// margin is the capacity that must remain after a scale-down, as a multiple of demand. It prevents flapping.
 	margin = 1.2
-	// workOff is the target time for draining a backlog. A backlog that would drain within smallBacklog is ignored.
+	// The autoscaler adds enough dispatchers to drain a backlog within workOff. It ignores a backlog that will drain within smallBacklog
+	// anyway.
 	workOff      = 2 * time.Minute
 	smallBacklog = 10 * time.Second
 	// How long demand must stay high before a scale-up, and low before a scale-down. Samples are 15 s apart.
@@ -90,11 +91,11 @@ const (
 	downAfter = 5 * time.Minute
 	// downInterval is the minimum time between two scale-downs, because each departing dispatcher must hand over its work.
 	downInterval = time.Minute
-	// When a step uses at least the fraction fullSlots of its concurrency slots, the policy tries trialFactor times as many
-	// dispatchers.
+	// A step whose concurrency slots are this full (fullSlots) might handle more calls. To find out, the autoscaler tries multiplying the
+	// dispatchers by trialFactor.
 	fullSlots   = 0.95
 	trialFactor = 1.5
-	// A trial with more dispatchers is judged after trialDuration. If it did not help, no new trial starts for trialBackoff.
+	// Dispatchers that are added as a trial get trialDuration to prove useful. If they do not, the next trial waits for trialBackoff.
 	trialDuration = 2 * time.Minute
 	trialBackoff  = time.Hour
 )
@@ -112,7 +113,8 @@ type wanted struct {
 	number int
 }
 
-// trial is an experiment that adds dispatchers beyond CPU demand, because steps seem able to take more concurrent calls.
+// trial is an experiment in which the autoscaler adds more dispatchers than CPU load requires. It tests whether more concurrent calls to
+// the steps raise throughput.
 type trial struct {
 	until time.Time // end of the trial; zero if none is running
 	// minRate is the events per second that the dispatchers must reach for the trial to succeed.
@@ -222,7 +224,8 @@ func (s *Sample) events() (all float64) {
 	return all
 }
 
-// judge returns the trial's state after a sample: still running, failed, or reset to zero.
+// judge decides whether the extra dispatchers of a trial have helped, and returns the updated trial. A zero result means that a new trial
+// may start.
 func (t trial) judge(s *Sample) trial {
 	switch {
 	case !t.failed.IsZero() && s.At.Sub(t.failed) >= trialBackoff:

@@ -50,7 +50,7 @@ type Entry struct {
 	// Channel and Subscription are "namespace/name". If Subscription is empty, all the channel's subscriptions get the event.
 	Channel      string `yaml:"channel"`
 	Subscription string `yaml:"subscription,omitempty"`
-	// Answered is set if the step has already run. The event is then the step's answer, and goes to the step's reply destination.
+	// Answered means that the captured event is the step's output, not its input. It goes straight to the step's reply destination.
 	Answered bool `yaml:"answered,omitempty"`
 
 	Unknown map[string]any `yaml:",inline"`
@@ -72,7 +72,7 @@ type Failure struct {
 type Attempt struct {
 	Time time.Time `yaml:"time"`
 	Took string    `yaml:"took"`
-	// To is an address, or a channel; For is the kind of destination, as in adminapi.Hop.Leg.
+	// To is the address or channel that the event was sent to. For is its role, such as "step" or "reply" (see adminapi.Hop.Leg).
 	To     string `yaml:"to"`
 	For    string `yaml:"for"`
 	Number int    `yaml:"attempt"`

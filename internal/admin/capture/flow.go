@@ -55,8 +55,8 @@ func Among(objects []map[string]any) Source {
 // maxObjects limits the objects captured for a flow, because each one costs a request.
 const maxObjects = 500
 
-// Flow fetches the Kubernetes objects that own the given channels ("namespace/name"), and all objects that the owners refer to.
-// It strips secrets and cluster-only fields. missing lists the objects that could not be fetched, with the reasons.
+// Flow fetches the Kubernetes objects that define a flow: the owners of the given channels ("namespace/name"), and all that they refer to.
+// Secrets and cluster-only fields are stripped. The second result says which objects could not be fetched, and why.
 func Flow(ctx context.Context, from Source, channels []string) (objects []map[string]any, missing []string) {
 	f := &flow{from: from, known: make(map[string]bool)}
 	for _, c := range channels {
@@ -119,7 +119,7 @@ func (f *flow) channel(ctx context.Context, full string) {
 		f.want("", kind, namespace, flow)
 		return
 	}
-	// Prefer a Channel of this name if there is one, because the SidestepChannel is then only its backing object.
+	// A generic Channel is backed by a SidestepChannel of the same name. Capture the Channel if it exists.
 	kind := sequence.SidestepKind
 	if found, err := f.ask(ctx, sequence.ChannelKind, namespace, name); err == nil && len(found) > 0 {
 		kind = sequence.ChannelKind

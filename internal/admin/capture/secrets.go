@@ -15,8 +15,8 @@ const hidden = address.Hidden
 // Hidden reports whether part of an address has been masked.
 func Hidden(of string) bool { return strings.Contains(of, hidden) }
 
-// Address masks possible secrets in an address, like address.Display. It keeps the path of a loopback URL, which is not secret
-// and is needed for a replay. It also keeps channel names.
+// Address masks possible secrets in an address, like address.Display. Channel names stay readable. So does the path of a loopback URL,
+// which a replay needs and which is no secret.
 func Address(of string) string {
 	if !strings.Contains(of, "://") {
 		return Text(of)
@@ -102,7 +102,8 @@ func withoutSecrets(name string, value any) any {
 		out := make(map[string]any, len(v))
 		for key, field := range v {
 			if secret.MatchString(name) && key != "name" && key != "namespace" && key != "key" {
-				// The object's name suggests a secret, so drop all its fields except "name", "namespace" and "key".
+				// This object's name suggests a secret. Keep only the fields that refer to a Secret, and drop any that could hold its
+				// value.
 				continue
 			}
 			out[key] = withoutSecrets(key, field)

@@ -41,7 +41,7 @@ type recordedCall struct {
 	late *history.Step
 }
 
-// CaseOf builds a test case that replays a run's inputs and expects its outputs. doubts lists reasons why the case may fail.
+// CaseOf builds a test case that replays a run's inputs and expects its outputs. It also returns warnings about why the test might fail.
 func CaseOf(run *adminapi.RecordedRun) (_ *testfile.Case, doubts []string, _ error) {
 	switch {
 	case !run.HasData:
@@ -110,7 +110,8 @@ func (b *caseBuilder) readEntries() {
 	}
 }
 
-// forgetFailure removes the calls of a failed attempt from the test case, because the run was redriven and made them again.
+// forgetFailure handles a run that failed at the given task and was redriven. The redrive repeated the failed calls, so the test case
+// leaves them out.
 func (b *caseBuilder) forgetFailure(failed string) {
 	b.doubt("the run was redriven: the case leaves out the failure before that")
 	if calls := b.calls[failed]; b.inParallelLoop(failed) { // drop only unsuccessful calls; finished iterations do not rerun
@@ -164,8 +165,8 @@ func (b *caseBuilder) readStep(step *history.Step) bool {
 	return true
 }
 
-// since returns the time from the run's start to t. It rounds up, while call durations are rounded down, so that the test never
-// delivers an event before the run is ready for it.
+// since returns the time from the run's start to t, rounded up. Call durations are rounded down, so rounding never makes a test's event
+// arrive before the run is ready for it.
 func (b *caseBuilder) since(t time.Time) testfile.Duration {
 	return rounded(t.Sub(b.Start) - b.dead + time.Millisecond)
 }
@@ -204,8 +205,8 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		answers = append(answers, a)
 	}
-	// If the recorded run never made its last scheduled retry, mock that retry as a timeout. Retry delays are shorter in a test, so the
-	// test may make that call.
+	// The recorded run scheduled one more retry, but never made it. The test may make it, because its retry delays are shorter. Mock that
+	// call as a timeout.
 	if n := len(calls); n > 0 && calls[n-1].Pause > 0 {
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
 	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // expect nothing if a call was cancelled: the test may never start it
@@ -230,8 +231,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes deletes each field of data that holds a timestamp between the run's start and end. Such values probably came from the clock,
-// and would differ in a test. It returns true if such a timestamp remains because no object field encloses it.
+// dropTimes removes the timestamps that the run probably read from the clock, because they would differ in a test. Any time between the
+// run's start and end counts. Only object fields can be removed, so it returns true if data is such a time, or an array with one.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
@@ -253,8 +254,8 @@ func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {
 	end := cmp.Or(c.late, c.Step)
 	a := testfile.Answer{After: rounded(end.At.Add(end.Took).Sub(c.At))}
 	switch e := end.Error; {
-	// The called flow never answered, so let it hang in the test too. This excludes a 202 within a second, which means that the call only
-	// started the flow and expected no answer.
+	// The called flow never answered, so let it hang in the test too. A quick 202 does not count: that call only started the flow, and
+	// expected no answer.
 	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second:
 		a.After = testfile.Duration(workflow.MaxLife)
 	case e != nil:
@@ -300,7 +301,8 @@ func (b *caseBuilder) later(c *recordedCall) *testfile.Later {
 	return l
 }
 
-// addBody sets the body of a mock answer. JSON is written as structured data, or verbatim if the workflow could see the raw text.
+// addBody sets the body of a mock answer. JSON is normally written as structured data, but is kept as text if the workflow may depend on
+// its exact bytes.
 func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	for name, value := range attributesOf(c.Output) {
 		a.Headers["ce-"+name] = value

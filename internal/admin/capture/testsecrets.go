@@ -21,7 +21,7 @@ const (
 	// shortestSecret is the minimum length of a value to mask. Shorter ones are mostly words like "ok", which workflows branch on
 	// and which occur inside other strings.
 	shortestSecret = 8
-	// shortestCode replaces shortestSecret for values that contain a digit. Still shorter values are mostly counts, such as max_tokens.
+	// shortestCode is the minimum length for masking a value that contains a digit. Shorter values are mostly counts, such as max_tokens.
 	shortestCode = 6
 )
 
@@ -66,7 +66,8 @@ func newTestSecrets(test *yaml.Node) *testSecrets {
 	return s
 }
 
-// eachPart walks a test, and calls visit for each of the dataFields and for each scalar outside them.
+// eachPart walks a test's YAML. It passes each field that holds run data (dataFields) to visit as a whole, and every other scalar value
+// singly.
 func eachPart(n *yaml.Node, field string, visit func(n *yaml.Node, isData bool)) {
 	if isData := slices.Contains(dataFields, field); isData || n.Kind == yaml.ScalarNode {
 		visit(n, isData)
@@ -109,9 +110,9 @@ func documentInBase64(text string) string {
 	return ""
 }
 
-// find collects the secrets in n. "under" is the most secret-looking name among n's enclosing fields, or "" if none looks secret.
+// find collects the secrets in n. If n is inside a field whose name suggests a secret, such as "password", that name is passed as under.
 func (s *testSecrets) find(n *yaml.Node, under string) {
-	// In a pair such as {name: password, value: ...}, label is the name. It decides whether the value is a secret.
+	// In {name: password, value: ...}, only the "name" field shows that the value is a secret. Find that field first.
 	label := ""
 	for i, key := range n.Content {
 		if isKey(n, i) && (strings.EqualFold(key.Value, "name") || strings.EqualFold(key.Value, "key")) {
@@ -164,7 +165,8 @@ func (s *testSecrets) add(secret string) {
 	}
 }
 
-// addURL masks value if it is a URL, and reports whether it is. The host is kept, because the workflow must be allowed to call it.
+// addURL registers a masked replacement for a URL, and returns false if value is no URL. The host stays unmasked, so that it is still one
+// that the workflow may call.
 func (s *testSecrets) addURL(value string) bool {
 	if !strings.HasPrefix(value, "http://") && !strings.HasPrefix(value, "https://") {
 		return false
@@ -198,12 +200,14 @@ func (s *testSecrets) hide(n *yaml.Node) {
 	}
 }
 
-// isUnrelated reports whether a field holds a short number such as a quantity. That number stays unmasked even if it equals a secret.
+// isUnrelated reports whether a field is an ordinary short number, such as a quantity. If it equals a secret, that is a coincidence, so it
+// is not masked.
 func (s *testSecrets) isUnrelated(name, value string) bool {
 	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
-// key masks a secret that is used as a field name. It skips plain words; otherwise the password "password" would rename its own field.
+// key masks a field name that is itself a secret. Plain words are never masked: if the password were "password", its field would be
+// renamed too.
 func (s *testSecrets) key(name string) string {
 	if !isDistinct(name) || !strings.ContainsAny(name, "0123456789") {
 		return name

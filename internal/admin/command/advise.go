@@ -20,8 +20,8 @@ const (
 	worthBytes = 100 << 20
 )
 
-// Dispatchers cannot measure the time that a call spends in proxies. These per-proxy estimates come from docs/performance.md, by
-// comparing five Knative Services with a single Service.
+// The estimated time that one proxy adds to a call, which dispatchers cannot measure. The figures come from the comparison of five Knative
+// Services with one in docs/performance.md.
 const (
 	proxyPerCall = 700 * time.Microsecond
 	proxyPerMiB  = 2500 * time.Microsecond
@@ -38,7 +38,7 @@ type advice struct {
 	// Proxies is the estimated time saved by bypassing proxies. Cold is the additional time saved if the steps have scaled to zero.
 	Proxies time.Duration `json:"proxiesNs"`
 	Cold    time.Duration `json:"coldStartsNs"`
-	// Copied is the bytes per event that would have to be copied into the shared pod. Today the first step gets only their URL.
+	// Copied is a cost of sharing a pod: the bytes per event to copy into it, where the first step now gets only a URL.
 	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
@@ -139,8 +139,8 @@ func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
 	return all
 }
 
-// measured returns the delays and bytes of the events that passed from one step to the next. events must be sorted newest first.
-// It returns nil if no event passed, or if the newest one shows that the two steps already share a pod.
+// measured collects the delays and bytes of the hop between two steps, from events sorted newest first. It returns nil if there is nothing
+// to advise: no event made the hop, or the steps already share a pod.
 func measured(from, to *flowStep, events []adminapi.Event) *link {
 	l := &link{from: from, to: to}
 	for i := range events {
@@ -188,8 +188,8 @@ func (l *link) add(from, to *adminapi.Hop) {
 	}
 }
 
-// inProxies estimates the time that a call to the second step spends in proxies. To stay below the measured duration of the call, the
-// estimate assumes that no proxy takes longer than the step itself.
+// inProxies estimates the time that a call to l.to spends in proxies. The estimate must fit within the call's measured duration, so each
+// proxy is assumed to take no longer than the step itself.
 func (l *link) inProxies() time.Duration {
 	n, mib := time.Duration(l.to.Proxies), float64(l.bytes)/float64(2*len(l.took))/(1<<20)
 	return n * min(proxyPerCall+time.Duration(mib*float64(proxyPerMiB)), l.took[len(l.took)/2]/(n+1))
@@ -217,7 +217,7 @@ func coldStartsSaved(steps []*flowStep, events []adminapi.Event) time.Duration {
 	return saved[len(saved)/2]
 }
 
-// sumLinks returns the advice for the consecutive steps from the given step on, adding up the savings between each pair.
+// sumLinks builds the advice to run first and the steps after it in one pod. It adds up what each step-to-step hop would save.
 func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 	one := advice{Flow: flowName(&first.Step), Rate: first.Rate, Copied: links[first].linked / int64(len(links[first].took))}
 	add := func(s *flowStep) {

@@ -89,10 +89,11 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 	waits := false
 	if letter == nil {
 		letter, err = a.waitingEvent(ctx, f, choice)
-		// Record whether the search of the store succeeded. If it failed, the "not found" error says that the event may be waiting.
+		// If the search of stored events failed, the "not found" error must say that the event may still be waiting.
 		waits, seen.Searched = letter != nil, err == nil
 	}
-	// Capture a workflow's saved state only as a test. A raw event would include the definition, which may contain passwords.
+	// A stored workflow run must become a test, never a raw event. Its raw data includes the workflow's definition, which may contain
+	// passwords.
 	onlyAsTest := o.flow+o.workflow != "" || letter != nil && letter.Type == adminapi.StoredRunType
 	if o.step+o.data != "" || o.noData {
 		if onlyAsTest {
@@ -108,7 +109,8 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && event == nil {
-		// Clear Reach, or the error would claim that the id is not in the history. We searched the history only for workflow runs.
+		// We searched the history only for workflow runs, so the id may still be in it. Clear Reach, so that the error does not claim
+		// otherwise.
 		seen.Reach = new(adminapi.Reach)
 		return a.unknown(ctx, f, id, &seen)
 	}
@@ -173,7 +175,7 @@ func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice
 	r, e := &runs[0], runs[0].Event
 	l := &adminapi.DeadLetter{Attributes: e.Attributes, ContentType: e.ContentType, Bytes: e.Bytes, Data: e.Data, DataError: e.DataError}
 	l.Channel, l.Subscription, l.ID, l.Source, l.Type = r.Channel, r.Subscription, e.ID, e.Source, e.Type
-	// An event waiting in a Parallel's join is a branch's answer, so its step has already run.
+	// A Parallel's join holds the answers of its branches, so there the step has already run. A Trigger's join holds inputs.
 	l.Answered = r.Reason == adminapi.ForParts && !strings.HasSuffix(r.Subscription, "/"+r.Join)
 	return l, nil
 }

@@ -39,9 +39,8 @@ func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice,
 	return run, nil
 }
 
-// isOfRun decides what to capture when an id matches a workflow run: true for the run, false for the plain event. If there is a dead
-// letter, the run is chosen only if history has its data and the dead letter belongs to a workflow. Otherwise the run is chosen unless
-// history lacks its data and the event began in another flow. The last two arguments may be nil.
+// isOfRun reports whether to capture the workflow run rather than the plain event with the same id. The run is preferred if history has
+// its data, but not over a dead letter from outside a workflow. Both letter and event may be nil.
 func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, event *adminapi.Event) bool {
 	if letter != nil {
 		return run.HasData && (letter.Channel == run.Namespace+"/"+run.Flow || letter.Type == language.InputType)

@@ -45,7 +45,7 @@ func (c *Colocation) LeaveOut(step, why string) { c.Note("%s is left out: %s.", 
 var (
 	// ErrTooFewSteps means that fewer than two steps can share a pod, so colocation would gain nothing.
 	ErrTooFewSteps = errors.New("no two of these steps can share a pod")
-	// ErrKnative is returned by Fleet.Together for steps that only Fleet.Colocate can merge.
+	// ErrKnative means that Fleet.Together cannot merge the steps, because one is a Knative Service. Use Fleet.Colocate instead.
 	ErrKnative = errors.New("a step is a Knative Service")
 )
 

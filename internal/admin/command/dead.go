@@ -406,8 +406,8 @@ func notDone(p adminapi.Progress, done string) error {
 	return fmt.Errorf("%s could not be %s", plural(p.Failed, "event", "events"), done)
 }
 
-// runToEnd runs an operation on one dispatcher. If the dispatcher stops midway, another dispatcher does the rest. The number of
-// tries is limited to the number of dispatchers, because the events themselves may be crashing them.
+// runToEnd runs an operation on one dispatcher, and continues on another if that one stops. It gives up after as many tries as there are
+// dispatchers, in case the operation is what crashes them.
 func runToEnd(ctx context.Context, f *Fleet, c adminapi.Choice, do operation, report func(adminapi.Progress)) (all adminapi.Progress, ended bool, err error) {
 	began, limit := time.Now(), c.Limit
 	for range f.Dispatchers {

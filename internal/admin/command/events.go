@@ -64,8 +64,8 @@ func (a *app) eventsCommand() *cobra.Command {
 	return c
 }
 
-// seen merges the recent events of all dispatchers. A step's answer may have a new id, and another dispatcher may know the event
-// only by that id. The query is therefore repeated with all ids found so far.
+// seen merges the recent events of all dispatchers. An event's id can change at each step, so another dispatcher may know it under another
+// id. To find those, seen repeats the query with every id found so far.
 func (a *app) seen(ctx context.Context, f *Fleet, choice adminapi.Choice) (adminapi.Seen, error) {
 	all, err := a.recall(ctx, f, choice)
 	if err != nil || len(f.Dispatchers) == 1 {

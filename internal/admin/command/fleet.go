@@ -41,8 +41,8 @@ type Fleet struct {
 	Removed adminapi.Holder
 	// Objects fetches the objects that define the flows. If Objects is nil, the dispatcher supplies them from its files.
 	Objects capture.Source
-	// Together returns commented shell commands that move the steps of the given Services ("namespace/name") into the first
-	// Service's pods. Together is nil if the steps are local processes.
+	// Together returns a shell script, with comments, that moves several steps into the first one's pods. It takes the steps' Services, as
+	// "namespace/name". It is nil if the steps are local processes.
 	Together func(ctx context.Context, services []string) (string, error)
 	// Colocate fills in the objects that run the steps in one pod. It is nil if the steps are local processes.
 	Colocate func(ctx context.Context, c *Colocation) error
@@ -53,8 +53,8 @@ type Fleet struct {
 // Connect connects to the dispatchers of a cluster.
 type Connect func(ctx context.Context, c Cluster) (*Fleet, error)
 
-// each queries all dispatchers concurrently and returns the successful results. It reports failures to the skipped callback. If
-// all fail, it returns one error instead, preferring an error response to a connection error.
+// each queries all dispatchers concurrently and returns the successful results, calling skipped for each failure. If all fail, it just
+// returns one error. A dispatcher's own error response is preferred to a connection error.
 func each[T any](ctx context.Context, f *Fleet, skipped func(Dispatcher, error), ask func(context.Context, Dispatcher) (T, error)) ([]T, error) {
 	answers := make([]T, len(f.Dispatchers))
 	errs := make([]error, len(f.Dispatchers))

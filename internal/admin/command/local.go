@@ -41,8 +41,8 @@ func (a *app) localCommands() (all []*cobra.Command) {
 	return all
 }
 
-// describeLocal registers a subcommand's flags with cobra, for help and completion, if the command line names one of a.Local. It also
-// removes the global flags, because those subcommands reject them.
+// describeLocal makes help and completion work for a subcommand in a.Local, which parses its own flags. It gives cobra those flags, and
+// removes the global flags, which the subcommand would reject.
 func (a *app) describeLocal(ctx context.Context, root *cobra.Command) {
 	args := a.Args
 	if len(args) > 0 && (args[0] == "help" || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd)) {

@@ -63,7 +63,8 @@ func isHere(u *url.URL) bool {
 	return u.Port() != "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 }
 
-// colocateHere is Fleet.Colocate for local processes, which keep their ports. It declares a Service for each step that has none.
+// colocateHere implements Fleet.Colocate for steps that run as local processes. The steps keep their ports, and any step without a Service
+// gets one.
 func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	objects, err := one(f, func(d Dispatcher) ([]map[string]any, error) { return d.Objects(ctx) })
 	if err != nil {
@@ -111,7 +112,8 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	return nil
 }
 
-// localPodText returns a LocalPod, and how to start its sidecar. allow is the value of --allow, and any further flags.
+// localPodText returns a LocalPod manifest, with a comment on how to start its sidecar. The allow argument is pasted after --allow, and
+// may include more flags.
 func localPodText(namespace, name, allow, steps string) string {
 	return fmt.Sprintf(`# Run this beside the steps:
 #   sidecar --listen %s --allow %s --trust-keys slip.pem.pub --await-keys

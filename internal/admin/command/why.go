@@ -151,8 +151,8 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	return seen, nil
 }
 
-// locatedByHops returns recent events and where each is now, inferred from their delivery attempts. A lone dispatcher has already inferred
-// that. With several dispatchers, each knows only its own attempts, so this function infers it from the merged attempts.
+// locatedByHops returns recent events, and works out from their delivery attempts where each is now. A single dispatcher does this itself.
+// With several, we must merge their attempts first, because each knows only its own.
 func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choice, asked time.Time) (adminapi.Seen, error) {
 	seen, err := a.seen(ctx, f, choice)
 	if err != nil || len(seen.Events) == 0 || len(f.Dispatchers) == 1 && (seen.Searched || len(seen.Events[0].Now) > 0) {
@@ -244,7 +244,8 @@ func (a *app) now(n *adminapi.Now) string {
 	return a.uncut("It is "+state+rest, 2)
 }
 
-// inWords splits the sentence about an event into its state, such as "a dead letter", and the rest. paint colours the state.
+// inWords describes an event in two parts: its state, such as "a dead letter", and the rest of the sentence. It also returns the function
+// that colours the state.
 func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) string) {
 	s := a.screen
 	state, rest = terminal.Text(n.State), ": "+terminal.Text(n.Text)

@@ -64,7 +64,8 @@ type whyLine struct {
 	Hops []adminapi.Hop    `json:"hops,omitempty"`
 }
 
-// withRun converts positions to output lines. If e is a run from history, the first line also carries the run and its hops.
+// withRun makes one output line for each place where the event is now. If e was found in run history, the first line also gets the
+// recorded run and its hops.
 func withRun(positions []adminapi.Now, e *adminapi.Event) []whyLine {
 	all := make([]whyLine, len(positions))
 	for i := range all {

@@ -101,8 +101,8 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// enter reports whether a request carries the Key in a cookie. If not, enter writes the response: it sets the cookie if the URL
-// contains the Key, and otherwise rejects the request.
+// enter reports whether the request may proceed, which takes a cookie with p.Key. If it returns false, it has already responded. A request
+// with the key in its URL is a login, and gets the cookie. Any other is refused.
 func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
 	_, port, _ := net.SplitHostPort(r.Host)
 	name := "sidestep-" + port // put the port in the cookie's name, because all ports of a host share cookies
@@ -176,8 +176,8 @@ func (p *Page) IsNamed(host string) bool {
 	return err == nil || strings.EqualFold(host, "localhost") || p.Name != "" && strings.EqualFold(host, p.Name)
 }
 
-// byProgram reports whether r comes from a non-browser client such as the sidestep command. Such a client sends no Accept header,
-// whereas a browser sends one whenever a web page could read the response.
+// byProgram reports whether r comes from a program such as the sidestep command, which sends no Accept header. A web page cannot imitate
+// that: browsers add Accept to every request whose response the page can read.
 func byProgram(r *http.Request) bool {
 	return len(r.Header["Accept"]) == 0 && !fromBrowser(r)
 }

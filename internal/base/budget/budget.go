@@ -12,8 +12,8 @@ type Budget struct {
 	mu    sync.Mutex
 	total int64
 	used  int64
-	// turns lists the queues that have waiters, in round-robin order. The queues map holds the callers blocked in Acquire, by
-	// namespace. Blocked uploads are queued in the uploads field instead.
+	// Waiters are served round-robin, and turns lists the non-empty queues in that order. Each namespace has a queue for Acquire in the
+	// queues map, and another for uploads in the uploads map.
 	turns  []*queue
 	queues map[string]*queue
 	// nextWaits is set while the first waiter is blocked for lack of memory. New requests must not overtake it.

@@ -11,11 +11,9 @@ type grower struct {
 	granted chan struct{}
 }
 
-// Grow waits for n more bytes on behalf of a caller that already holds "held" bytes. If ctx ends first, Grow takes nothing and returns the
-// context's error.
-//
-// If such callers used Acquire, they could deadlock waiting for each other's bytes. Grow therefore may exceed the budget. Its first waiter
-// proceeds once the bytes held by everyone who is not blocked in Grow fit within the budget.
+// Grow waits for n more bytes, for a caller that already has held bytes. Using Acquire for that could deadlock, with each caller waiting
+// for the others' bytes. To avoid this, Grow ignores the bytes of callers that wait in Grow, and so may exceed the budget. If ctx ends
+// first, Grow takes nothing and returns the context's error.
 func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	b.mu.Lock()
 	if len(b.growers) == 0 && b.used-held <= b.total {

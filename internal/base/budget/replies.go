@@ -23,8 +23,8 @@ func (r *Replies) Take(n int64) bool {
 // Most returns the size of the largest reply that Take allows.
 func (r *Replies) Most() int64 { return r.Budget.Total() / replyShare }
 
-// Lend reserves min(n, Most()) bytes for a streaming buffer. size is 0 if the memory is not available. Any goroutine may call
-// giveBack to release it.
+// Lend reserves memory for a streaming buffer, and returns its size: min(n, Most()), or 0 if memory is short. Any goroutine may call
+// giveBack to release the memory.
 func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	b, size := r.Budget, min(n, r.Most())
 	if !b.TrySpare(size) {
@@ -33,14 +33,14 @@ func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	return size, func() { b.Release(size) }
 }
 
-// Adopt takes over the bytes that the given Replies has reserved for the reply being read.
+// Adopt moves the reservation for the reply now being read from other to r.
 func (r *Replies) Adopt(other *Replies) {
 	r.coming += other.coming
 	other.coming = 0
 }
 
-// Came records that a reply of n bytes has been read completely, and adjusts the reservation made by Take to exactly n. Only this reply
-// and the previous one are still in memory, so Came also releases the bytes of the reply before those two.
+// Came records that a reply of n bytes has been read, and corrects Take's reservation to n. A chain keeps only its two latest replies in
+// memory, so the bytes of the third latest are released.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)

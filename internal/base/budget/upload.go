@@ -23,8 +23,8 @@ type Upload struct {
 	budget *Budget
 	of     *uploads
 	held   int64
-	// clientSince is the Budget.clock time at which the Holder began waiting for its client. It is 0 while the Holder is not
-	// waiting, and gaveWay after an eviction.
+	// clientSince is when the upload began waiting for data from its client, as a Budget.clock time. Two values are special: 0 for not
+	// waiting, and gaveWay for evicted.
 	clientSince atomic.Int64
 	prev, next  *Upload
 }
@@ -37,8 +37,8 @@ type Holder interface {
 
 const gaveWay = -1
 
-// share limits the bytes that one namespace's uploads hold to this multiple of the bytes left free. So the first namespace can
-// get three quarters of the budget, and each further namespace three quarters of the rest.
+// share keeps one namespace's uploads from taking the whole budget: they may hold at most share times the bytes left free. That gives the
+// first namespace three quarters, and each further one three quarters of the rest.
 const share = 3
 
 // stallPollInterval is how often a waiter checks for stalled uploads.
@@ -189,8 +189,8 @@ func (b *Budget) forget() {
 // minPruneAt is the number of namespaces below which idle ones are never removed.
 const minPruneAt = 64
 
-// makeRoom evicts stalled uploads to free memory for w. If w's namespace has used up its share, the uploads are evicted from
-// there. Otherwise they are evicted from the namespace that holds the most.
+// makeRoom evicts stalled uploads to free memory for w. A namespace that is over its share can evict only its own uploads. Any other
+// waiter evicts from the namespace that uses the most memory.
 func (b *Budget) makeRoom(w *waiter) {
 	if w.done {
 		return

@@ -2,11 +2,9 @@ package budget
 
 import "sync"
 
-// This file divides a limited resource among namespaces, without ever having to revoke a grant.
-//
-// While total usage is below the limit, every request is admitted. Beyond the limit there is a reserve of another 50%. A
-// namespace may draw on it only while its own usage is less than the remaining reserve. So a namespace that used up the limit is
-// refused, but a second namespace still gets a quarter of the limit, a third an eighth, and so on.
+// This file shares a limited resource among namespaces, without ever revoking a grant. Below the limit, every request is admitted. A
+// reserve of another 50% keeps one greedy namespace from locking out the rest: a namespace may draw on it while it holds less than the
+// reserve has left. So if one namespace takes the whole limit, a second still gets a quarter of the limit, a third an eighth, and so on.
 
 // Usage tracks how much of a resource each namespace holds. The zero value is empty. It is safe for concurrent use.
 type Usage struct {
@@ -82,7 +80,7 @@ func (u *Usage) admits(namespace string, limit int64) bool {
 	}
 	free := limit + limit/2
 	for _, n := range u.byNamespace {
-		// Cap each namespace's usage at the limit, so that its overshoot cannot use up the other namespaces' reserve.
+		// Ignore what a namespace uses above the limit. Counting it would let one namespace use up the reserve meant for the others.
 		free -= min(n, limit)
 	}
 	return u.byNamespace[namespace] < free

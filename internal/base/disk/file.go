@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	// ErrOverflow means that the spool or the disk filled up during Fill. A single SpoolReader can still get all the data,
-	// because it continues from the source when the file ends.
+	// ErrOverflow means that the spool or the disk filled up during Fill. One reader, but only one, can still get all the data: at the end
+	// of the file it continues with Fill's source.
 	ErrOverflow = errors.New("the spool is full")
 	// ErrUnreadable means that the file was released or the disk failed.
 	ErrUnreadable = errors.New("cannot read the spool")

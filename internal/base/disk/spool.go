@@ -14,7 +14,7 @@ import (
 // prefix begins the name of each spool file. The files are unlinked right after they are created.
 const prefix = ".spool-"
 
-// A Spool may take 1/diskShare of the free disk space, because a store may need the same disk.
+// diskShare limits a Spool to a quarter of the free disk space, because the event or payload store may use the same disk.
 const diskShare = 4
 
 // Spool is a directory of temporary files with a limited total size. It is safe for concurrent use.
@@ -54,8 +54,8 @@ func (s *Spool) Used() int64 { return s.used.Load() }
 // Misses returns how often spooling failed for lack of space or because of a disk error.
 func (s *Spool) Misses() uint64 { return s.misses.Load() }
 
-// Create returns a new file with length bytes reserved, or nil if there is no space. A negative length means unknown. The file
-// can grow only while the whole spool uses at most 1/share of its capacity. The caller must release the file.
+// Create returns a new file with length bytes reserved (negative if unknown), or nil if there is no space. The share argument leaves room
+// for others: with 2, the file stops growing once the spool is half full. The caller must release the file.
 func (s *Spool) Create(length, share int64) *SpoolFile {
 	if s.capacity.Load() == 0 {
 		return nil

@@ -29,8 +29,8 @@ type Pattern struct {
 // IsLiteral reports whether a text has no special characters but dots, and so matches only itself.
 func IsLiteral(text string) bool { return !strings.ContainsAny(text, `\+*?()|[]{}^$`) }
 
-// CompilePattern compiles text as a regular expression. It returns nil, nil if IsLiteral(text), and an error if the expression is
-// invalid or too large. Whenever there is no Pattern, the text is to be matched literally.
+// CompilePattern compiles text as a regular expression. The Pattern is nil for plain text (see IsLiteral), and nil with an error for an
+// invalid or oversized expression. In both cases, match the text literally.
 func CompilePattern(text string) (*Pattern, error) {
 	if IsLiteral(text) {
 		return nil, nil

@@ -42,8 +42,9 @@ func Contain(log *slog.Logger, work func() error, attrs ...any) (err error) {
 	return work()
 }
 
-// Caught counts and logs the panic value v, and returns ErrInternal. Call it from the deferred function that recovered v. Hot
-// paths use it instead of Contain, which allocates attrs on every call. Each site's stack is logged once.
+// Caught counts and logs the recovered panic value v, and returns ErrInternal. Call it from the deferred function that called recover. It
+// suits hot paths better than Contain, which allocates attrs even without a panic. The stack is logged only for the first panic at each
+// place.
 func Caught(log *slog.Logger, v any, attrs ...any) error {
 	if _, onPurpose := v.(Injected); testing.Testing() && !onPurpose {
 		panic(v)

@@ -14,8 +14,8 @@ import (
 // A server that answers early and closes, as gunicorn does with a 413, resets the connection. The client's next write
 // fails, and net/http reports that error although the answer is waiting to be read.
 
-// EarlyAnswerConn discards writes after the server has reset the connection, so that reads alone decide the outcome: they return
-// the answer, or the error.
+// EarlyAnswerConn lets a client read a response that the server sent just before resetting the connection. It hides the reset from Write,
+// so that the client goes on to Read, which returns the response or the error.
 type EarlyAnswerConn struct {
 	net.Conn
 
@@ -43,11 +43,11 @@ func (c *EarlyAnswerConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writeEnds is how long Read waits at EOF for a concurrent Write to return, in case that Write has hit a connection reset.
+// writeEnds is how long Read delays an EOF while a Write is in progress. The Write may reveal that the connection was reset, not closed.
 const writeEnds = 250 * time.Millisecond
 
-// Read implements net.Conn. If Write has hit a connection reset, Read returns that error in place of io.EOF. The OS reports a
-// reset only once, so without this a truncated response with no Content-Length would look complete.
+// Read implements net.Conn. The OS reports a connection reset only once, so if Write gets it, Read sees a clean EOF. A truncated response
+// without Content-Length would then look complete, so Read returns Write's error instead.
 func (c *EarlyAnswerConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !errors.Is(err, io.EOF) {

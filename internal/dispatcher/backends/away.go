@@ -26,7 +26,8 @@ const noLog = "-/-"
 type outage struct {
 	since time.Time // when the first unanswered probe began
 	err   error
-	// down is set once probes have failed for downAfter. Only a probe changes it, so that Watch notices every change.
+	// down is set once probes have failed for downAfter. It is stored by a probe, not computed from the clock, so that Watch sees every
+	// change.
 	down bool
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Kafka is the type of with/kafka.Connect. Callers pass it in, so that programs without Kafka need not link its client.
+// Kafka connects to a Kafka backend; package with/kafka implements it. It is injected, so that programs without Kafka need not link the
+// client.
 type Kafka = func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error)
 
 var errNoKafka = errors.New("this program was built without Kafka: use another backend, the whole dispatcher, " +

@@ -39,8 +39,8 @@ func NewPool(swap *swapbackend.Backend, open Open, logger *slog.Logger) *Pool {
 	return &Pool{Swap: swap, open: open, logger: logger, warned: make(map[string]bool)}
 }
 
-// Add opens a backend unless it is already open. threshold is the maximum size in bytes of event data stored inline in a record.
-// Add fails if the backend does not accept records that large.
+// Add opens a backend unless it is already open. Event data of up to threshold bytes is stored in the record itself, so Add fails if the
+// backend cannot take records that large.
 func (p *Pool) Add(ctx context.Context, s Spec, threshold int64) error {
 	id := s.ID()
 	if p.Swap.Member(id) != nil {
@@ -73,7 +73,7 @@ func (p *Pool) Fits(threshold int64) error {
 	return nil
 }
 
-// Keep closes each backend for which used(id) is false, unless that backend still stores a log.
+// Keep closes the backends that are no longer needed. It keeps those that the used callback accepts, and those that still store a log.
 func (p *Pool) Keep(ctx context.Context, used func(id string) bool) {
 	for _, id := range p.Swap.Members() {
 		if used(id) {

@@ -117,8 +117,8 @@ func (s Spec) ID() string {
 // Open connects to a backend.
 type Open func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error)
 
-// Connect returns an Open that dials NATS and Kafka backends, and uses the given Open for the embedded backend. instance() maps a
-// backend ID to the name that this process uses there. The name must be stable across restarts, or "" to stay anonymous.
+// Connect returns a function that opens any kind of backend. The instance callback gives this process's identity at the Kafka backend with
+// the given ID. That identity must be stable across restarts, or "" for none.
 func Connect(embedded Open, kafka Kafka, instance func(id string) string) Open {
 	return func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error) {
 		switch s.Kind {

@@ -10,13 +10,13 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Schedules and deduplication rely on the store's create-if-absent operation to pick one process as the owner of a name. Not
-// every store supports that operation, and the only way to find out is to try it.
+// When several dispatchers race to start the same scheduled run or accept the same event, the store's create-if-absent picks the winner.
+// Not every store supports it, and the only way to know is to try.
 
 const (
 	// trialTimeout limits how long an unavailable store can delay startup.
 	trialTimeout = 3 * time.Second
-	// trialPrefix starts the test object's name. The periodic sweep covers "global-note/", so it deletes any leftover.
+	// trialPrefix starts the test object's name. The periodic sweep cleans "global-note/", so a leftover test object gets deleted.
 	trialPrefix = "global-note/trial-"
 
 	condition = "the condition that an object is new (If-None-Match on S3, hard links in a folder)"
@@ -53,8 +53,8 @@ func (s *Stores) tryNames(ctx context.Context) {
 	}
 }
 
-// trial tests the store's create-if-absent operation by creating the same object twice. flaw describes what is wrong, or is "". A
-// non-nil error means that the result is inconclusive.
+// trial tests create-if-absent by creating the same object twice. It returns a description of what is wrong, or "" if the store passes. An
+// error means that the test was inconclusive.
 func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	creator, ok := store.(claimcheck.Creator)
 	if !ok {

@@ -50,8 +50,8 @@ type Config struct {
 	Sync bool
 	// MayBeAway lets Open succeed even if the most recently used store is unreachable. Run opens that store once its server is back.
 	MayBeAway bool
-	// MayLackLedger extends MayBeAway to an empty Ledger: Open then assumes that the configured store is the most recently used one. Set
-	// it if the process may have lost its data folder, and the Ledger with it.
+	// MayLackLedger is for a process that may have lost its data folder, and with it the Ledger. If the Ledger is empty, Open assumes that
+	// the configured store was in use before, so that MayBeAway still applies.
 	MayLackLedger bool
 	// Buckets is passed on to URLOptions.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
@@ -61,10 +61,11 @@ type Config struct {
 	NATSDir string
 	// Complete, if set, adds process-local parameters such as a credentials file to a URL. It must not change the store's ID.
 	Complete func(ctx context.Context, url string) (string, error)
-	// Unused, if set, reports whether all other processes have stopped writing to a former store. Only then may the store be
-	// removed from the Ledger.
+	// Unused, if set, reports whether all other processes have stopped writing to a store that was replaced. Until they have, the store
+	// stays in the Ledger.
 	Unused func(ctx context.Context, id string) (bool, error)
-	// NamesFlawed, if set, is called with a message when the current store does not support create-if-absent, and with "" once it does.
+	// NamesFlawed, if set, receives a warning when the current store lacks an atomic create-if-absent. It receives "" to clear the
+	// warning.
 	NamesFlawed func(flaw string)
 	Logger      *slog.Logger
 }
@@ -155,8 +156,8 @@ func (s *Stores) reopen(ctx context.Context) error {
 	return s.room.Use(s.withUnopened(s.open), s.current)
 }
 
-// add opens the store at url unless it is already open, and returns its ID. If a store in the Ledger is missing, add fails rather
-// than create it, because an empty store would make its payloads look lost.
+// add opens the store at url if needed, and returns its ID. A store that was used before (it is in the Ledger) is never recreated, because
+// an empty replacement would make its payloads look lost.
 func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	id, err := ID(url)
 	if err != nil || s.open[id] != nil {
@@ -189,8 +190,8 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember puts url first in the Ledger, which must happen before anything is written to that store. If the store is not open yet, url is
-// only saved in s.unproven. Such a store may not exist yet, and s.add would refuse to create it once the Ledger listed it.
+// remember records url in the Ledger as the current store. Call it before writing to that store. An unopened store is only noted in
+// s.unproven: it may still have to be created, and s.add never creates a store that the Ledger lists.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {

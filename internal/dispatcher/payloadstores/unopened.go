@@ -16,9 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// addCurrent opens the store that will receive new payloads. If Config.MayBeAway is set and the store's server is down, it succeeds but
-// leaves the store unopened. It still fails for a new URL, which may be a typo, and for a missing folder or bucket, which will not
-// reappear by itself.
+// addCurrent opens the store for new payloads. With Config.MayBeAway it tolerates an outage, and leaves the store to be opened later.
+// Errors that waiting may not fix are still returned: a new URL may be a typo, and a missing folder or bucket will not come back.
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
@@ -47,11 +46,9 @@ func (s *Stores) reopenAfter() time.Duration {
 	return reopenInterval
 }
 
-// withUnopened returns a copy of the given map, plus an always-failing placeholder for each known store that could not be opened.
-// Without the placeholder, state kept in such a store would look deleted rather than unavailable. A cancelled run, for example,
-// would continue.
-//
-// A missing file:// store gets no placeholder, because it may just have moved, with its contents, along with the data folder.
+// withUnopened copies open, and adds a stub that returns ErrUnavailable for each known store that failed to open. Leaving such a store out
+// would make its contents look deleted: a run whose cancellation is stored there would continue. A missing file:// store gets no stub,
+// because it may just have moved with the data folder.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {
 	all := maps.Clone(open)
 	for _, url := range s.urls() {

@@ -15,7 +15,7 @@ type Log struct {
 	Drop func()
 }
 
-// Delete deletes a log and its side logs if no events are left or l.Drop is set. Otherwise the log stays and accepts records.
+// Delete deletes an empty log and its side logs. A log that still has events stays in use, unless l.Drop is set to force the deletion.
 func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) {
 	if l.Drop != nil {
 		l.Drop()

@@ -34,8 +34,8 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 	})
 }
 
-// AddInInnerFlows adds the events that the removed channel c has sent to nested flows in t, and that will return to c. If there
-// are too many records to search and e is still empty, it adds a placeholder, so that c does not look finished.
+// AddInInnerFlows adds to e the events that are in a nested flow and will return to the removed channel c. If the search hits its limit
+// and e is empty, a dummy event is added, so that c does not look drained.
 func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
@@ -60,15 +60,15 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 	return err
 }
 
-// IsReturnTo reports whether the given return address names a step of c, or another step of the flow that c belongs to.
+// IsReturnTo reports whether an event's return address leads back to channel c, or to any other step of c's flow.
 func IsReturnTo(to flow.Return, c *channel.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool {
 		return to.UID == s.UID || to.Flow != "" && to.Flow == s.Part.Flow && to.Namespace == s.Namespace
 	})
 }
 
-// returnsOf reads a record's header to find the steps that the event returns to after nested flows. It does not verify the
-// header's signature, because the worst that a forged header can do is keep a flow from being deleted.
+// returnsOf returns a record's stack of return addresses: where its event continues after each nested flow. The signature is not checked,
+// since a forged header could only keep a flow from being deleted.
 func returnsOf(r *backend.Record) flow.Returns {
 	text, _, _ := strings.Cut(flow.HeaderValue(r, flow.ContextHeader), ";")
 	fields, _ := url.ParseQuery(text)

@@ -5,8 +5,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Flows records the dependencies between a table's removed (Draining) channels and its other channels. Channels are identified by
-// log name.
+// Flows tracks how channels that were removed, but are still draining, depend on the other channels. It identifies channels by log name.
 type Flows struct {
 	living map[Flow]bool
 	needs  map[string][]string
@@ -61,12 +60,12 @@ func (f *Flows) join(a, b string) {
 	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
 }
 
-// Lives reports whether the channel with this log name belongs to a Sequence or Parallel that still exists. Such a channel is removed when
-// its flow gets shorter. It must then be drained completely, because its events may be for steps that remain.
+// Lives reports whether a channel's Sequence or Parallel still exists. If so, the channel was removed only because the flow got shorter.
+// It must be drained completely, since its events may be for the remaining steps.
 func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
-// Needed returns the given channels, plus all removed channels that their events need in order to finish: the channels
-// downstream, and every channel of the same deleted flow.
+// Needed returns the channels to keep so that the events in the given ones can finish. Besides the given ones, those are the removed
+// channels that lie downstream or belong to the same deleted flow.
 func (f *Flows) Needed(by ...string) map[string]bool {
 	needed := make(map[string]bool, len(by))
 	var add func(logs []string)

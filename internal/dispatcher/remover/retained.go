@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Retained counts the delivered events that the consumer group g keeps for replay. A group that was removed from a flow must not
-// be deleted until the dispatchers have moved these events to the flow's first step.
+// Retained counts the delivered events that consumer group g keeps for replay. When g's step is removed, the dispatchers move these events
+// to the flow's first step. Do not delete g before that is done.
 func Retained(ctx context.Context, b backend.Backend, g channel.Group) (int64, error) {
 	names, err := backend.SideLogsOf(ctx, b, g.Log)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {

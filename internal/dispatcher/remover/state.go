@@ -36,13 +36,13 @@ type Facts struct {
 	Named bool
 	// Left is true if unacked events remain.
 	Left bool
-	// Growing is true if more events may still arrive, from an upstream step or from a process with an older table.
+	// Growing is true if more events may still arrive, from an upstream step or from a dispatcher that has not seen the removal yet.
 	Growing bool
 	// Late is true once the drain timeout has passed.
 	Late bool
 	// Recent is true if the channel or subscription was only just removed, and may reappear shortly.
 	Recent bool
-	// Shared is true if the events cannot stay in their log, because others keep using that log or it is being deleted.
+	// Shared is true if the leftover events must move to another log, because theirs is still used by others or is being deleted.
 	Shared bool
 	// Dropped is true if the undelivered events should be discarded.
 	Dropped bool

@@ -138,13 +138,13 @@ type Life struct {
 	// Guard controls access to events at /debug/hops, /debug/dead-letters and /api/v1/. nil admits
 	// every caller of the admin server.
 	Guard Guard
-	// Actors authorizes admin requests that change something. If the Guard field is nil, all such requests are allowed. Otherwise
-	// a nil Actors denies them all.
+	// Actors authorizes admin requests that change something. It is used only if the Guard field is set, and a nil Actors then makes the
+	// API read-only.
 	Actors Guard
 	// Pause pauses or resumes subscriptions ("namespace/name") in the table. If it is nil, this replica cannot pause anything.
 	Pause func(ctx context.Context, subscriptions []string, paused bool) error
-	// Released, if set, is called after "sidestep release" has unblocked events that waited for a newer version of their flow.
-	// Its function argument selects the affected subscriptions.
+	// Released is an optional hook that runs after "sidestep release", which unblocks events that wait for a newer version of their flow.
+	// The chosen function reports whether a subscription was affected.
 	Released func(ctx context.Context, chosen func(*channel.Channel, *channel.Subscription) bool) error
 	// Handlers are added to the admin server.
 	Handlers map[string]http.Handler

@@ -88,9 +88,9 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 // lettersRecounted is the maximum number of dead letters that one call of countMovedLetters reads.
 const lettersRecounted = 2000
 
-// countMovedLetters corrects the dead letter counts in statuses, on a best-effort basis. After a flow is edited, a step's dead letters may
-// be stored under another step's subscription. So the dead letters are read, and each is counted for the step that a redrive would call.
-// The result says how many dead letters of removed steps each subscription stores.
+// countMovedLetters corrects the dead letter counts in statuses, on a best-effort basis. Editing a flow can move a step to another
+// subscription, while its dead letters stay behind. Each is therefore counted at the step that a redrive would call. Dead letters whose
+// step was removed are counted in the returned map, by subscription.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) map[string]int64 {
 	v := o.Dispatcher.Hold()
 	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
@@ -165,8 +165,8 @@ func (n stepNames) of(l *channel.Letter) string {
 		if s.Workflow != nil { // the destination belongs to one of the workflow's tasks
 			return s.StepName()
 		}
-		// The step may have been replaced although l.Replaced is false, so look it up by address. Detecting a replacement needs the list
-		// of steps in the record, and records at a flow's first step have no such list.
+		// Find the step by the address that was called, in case the flow has been edited. We cannot trust l.Replaced at a flow's first
+		// step, whose records lack the step list needed to detect an edit.
 		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName())
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))

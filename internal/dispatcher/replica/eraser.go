@@ -22,8 +22,8 @@ import (
 // erasedAtOnce limits the eraser's concurrent requests to the payload store. A workflow loop may have left thousands of answers.
 const erasedAtOnce = 16
 
-// The eraser stops reading a long run's history after pagingTimeout, or once it has found maxAnswers stored answers. That leaves
-// it time to erase the data found so far.
+// These limit the search of a long run's history for data to erase, so that time is left for the erasing. The search ends after
+// pagingTimeout, or after finding maxAnswers stored answers.
 const (
 	pagingTimeout = 20 * time.Second
 	maxAnswers    = 20_000
@@ -68,7 +68,7 @@ func (e *eraser) eraseAll(ctx context.Context, c adminapi.Choice) error {
 	return nil
 }
 
-// eraseRun erases a run's files and answers before its history, because only the history records where they are.
+// eraseRun erases a run's files, stored answers and history. The history goes last, because it is needed to find the rest.
 func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	run, err := e.store.Run(ctx, key)
 	if err != nil {
@@ -107,8 +107,8 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	return e.store.Forget(ctx, key)
 }
 
-// eachEntry calls visit() for each history entry of a run, until visit() returns false. The result says whether all entries were
-// visited. It is always false with an older history server, which does not support paging.
+// eachEntry calls visit for each history entry of a run, until visit returns false. It reports whether it got through all entries. That
+// never succeeds with an older history server, which lacks paging.
 func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pagingTimeout)
 	defer cancel()

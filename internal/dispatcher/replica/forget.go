@@ -43,8 +43,8 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 	})
 }
 
-// awaited returns an error if any flow has an unfinished run with the ID in c. Erasing must then wait, because nested runs share
-// their ID, and the outer run may still need the inner run's answer.
+// awaited returns an error if it is too early to erase the runs with c.ID, because one is unfinished in some flow. Nested runs share an
+// ID, and the outer run may still need the inner run's answer.
 func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
 	if len(open) == 0 {

@@ -64,8 +64,8 @@ func (o *operator) Joins(ctx context.Context, c adminapi.WaitChoice) ([]adminapi
 			name := adminapi.RemovedStep
 			if step := joins[i].StepOf(w); step != nil {
 				name = step.StepName()
-				// An edit to the flow has given this subscription to another step. List the join under the name of the step whose
-				// asynchronous answer is still awaited.
+				// The flow was edited, and this subscription now belongs to a step that does not use the join. Name the join after the
+				// earlier step, whose asynchronous answer is still awaited.
 				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 {
 					all[i].Name, all[i].AnswersWithin = name, step.AnswersWithin
 				}

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// withoutLostBranches omits each idle branch that was removed from a Parallel, and that branch's filter step. Standalone processes that
-// share a signing key delete such steps only along with the Parallel, so the list would show them until then.
+// withoutLostBranches hides the removed, idle branches of a Parallel, and their filter steps. They would stay listed for long, because
+// standalone processes that share a signing key delete them only with the whole Parallel.
 func withoutLostBranches(steps []adminapi.Step) []adminapi.Step {
 	idle, lost := make(map[string]bool), make(map[string]bool) // keyed by the branch's channel
 	for i := range steps {

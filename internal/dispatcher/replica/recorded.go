@@ -171,7 +171,8 @@ func (n *byteCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// runsToShow returns the runs to show for an ID across all pages, and reports whether the limits excluded any.
+// runsToShow lists the runs with the chosen ID, up to maxShown in all and maxShownPerFlow per flow. It also reports whether any were left
+// out.
 func runsToShow(ctx context.Context, s history.Store, c adminapi.Choice) (told []history.Summary, more bool, _ error) {
 	c.Limit, c.After = adminapi.MaxListed, ""
 	ofFlow := make(map[[2]string]int)

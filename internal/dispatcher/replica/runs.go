@@ -238,5 +238,6 @@ func (o *operator) Cancelled(ctx context.Context, c adminapi.Choice) error {
 	return err
 }
 
-// alone reports whether this is the only process that the web UI and the CLI query, as in standalone mode.
+// alone reports whether this dispatcher is the only one that the web UI and the CLI talk to. Having no Guard, as in standalone mode, is
+// taken as the sign of that.
 func (o *operator) alone() bool { return o.life.Guard == nil }

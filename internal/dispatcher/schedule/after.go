@@ -38,8 +38,8 @@ func (f *follower) followEnds(ctx context.Context) {
 	}
 }
 
-// agree makes all dispatchers use the same start time for the next run. If one of them has already stored a time after "last",
-// agree returns that time. Otherwise it stores and returns the proposed time.
+// agree returns the next run's start time, the same on all dispatchers: the first one to store its proposal wins. A stored time that is
+// not after last belongs to an earlier run, and is replaced.
 func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return proposed, nil

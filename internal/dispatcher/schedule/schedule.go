@@ -75,8 +75,8 @@ type follower struct {
 	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
-	// handled receives one value when the goroutine exits: the time up to which runs have been started. The follower of the
-	// workflow's next version resumes from that time, so that no run is skipped or repeated.
+	// handled passes the schedule on to the workflow's next version, so that no run is skipped or repeated. On exit, the goroutine sends
+	// the time up to which it has started runs.
 	handled chan time.Time
 }
 
@@ -126,8 +126,8 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 	}
 }
 
-// takeOver runs the schedule until ctx ends. It resumes where the previous version's follower stopped, if one is given. For
-// schedule.cron and schedule.every, it returns the time up to which it has started runs. Otherwise it returns the zero time.
+// takeOver runs the schedule until ctx ends, continuing where former (the previous workflow version, or nil) stopped. It returns the time
+// up to which it has started runs. That time is zero except for schedule.cron and schedule.every.
 func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
 	var since time.Time
 	if former != nil {

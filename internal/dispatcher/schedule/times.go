@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// makeUpWithin is how late a missed run may still be started. The engine deduplicates scheduled runs for that long, so a run
-	// that only seems to have been missed does not run twice.
+	// makeUpWithin is how late a missed run may still be started. Scheduled runs are deduplicated for as long, so it is safe to start one
+	// that may have run already.
 	makeUpWithin = time.Hour
 	// maxDowntime is how long saved progress is kept after the next run was due.
 	maxDowntime = 30 * 24 * time.Hour
@@ -103,8 +103,8 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 	return time.Time{}
 }
 
-// resume returns the time from which to continue the schedule: just before the latest missed run, or the current time if there is
-// nothing to catch up on. It returns the zero time if ctx ends first.
+// resume returns where to continue the schedule after a restart. If runs were missed, that is just before the latest of them, so that it
+// runs now. If none needs catching up, it is the current time. The result is zero if ctx ends first.
 func (f *follower) resume(ctx context.Context) time.Time {
 	now := time.Now()
 	handled, err := f.handledUntil(ctx, now)
@@ -174,9 +174,8 @@ func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, 
 	return now, err
 }
 
-// handledByOlderBuild returns the due time of the last run that an older release started. Such releases saved no progress, but
-// each start leaves a deduplication object in the payload store for up to about a day. If no object is found, the given time is
-// returned.
+// handledByOlderBuild recovers a schedule's progress after an upgrade from a release that did not save it. Each started run leaves a
+// deduplication note for about a day. The result is the due time of the newest run with such a note, or now if there is none.
 func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
 	const maxLookups = 16
 	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, maxLookups) {

@@ -92,9 +92,8 @@ func (g *Group) learn(m *member, h egress.Health) balance.Result {
 	return balance.Abandoned
 }
 
-// rest briefly stops calls to pod m after two or more failures in a row. A pod that fails quickly has few calls in flight, so the balancer
-// would prefer it. The balancer's outlier detection is not enough: it ejects at most half of the pods, and never a pod that is merely
-// overloaded.
+// rest briefly stops calls to pod m after repeated failures. A pod that fails fast looks idle, so the balancer would send it even more
+// calls. Outlier ejection does not cover this: it removes at most half of the pods, and no overloaded ones.
 func (g *Group) rest(m *member) {
 	if m.resting || m.failures < 2 {
 		return

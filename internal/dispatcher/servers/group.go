@@ -207,7 +207,8 @@ func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replic
 	}
 }
 
-// recheck dequeues w and returns an error if w's context has ended or no pod exists. It returns nil if w was already granted a pod.
+// recheck ends w's wait with an error if its context is done (ended) or no pods are left. A nil result means that w has been granted a
+// pod, or should keep waiting.
 func (g *Group) recheck(w *waiter, ended error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

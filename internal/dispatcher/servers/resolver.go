@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// Each name is looked up every lookupPause. With many names, the pause grows to allow lookupGap per lookup.
+	// Each DNS name is resolved again after lookupPause, or after lookupGap times the number of names if that is longer.
 	lookupPause, lookupGap = 2 * time.Second, 20 * time.Millisecond
 	lookupTimeout          = 3 * time.Second
 	lookupsAtOnce          = 16
 	maxAddresses           = 1024 // per name
 )
 
-// Declared is a Service from the YAML files. Each of its Pods without an ID is expanded to one pod per DNS address of its host.
+// Declared is a Service from the YAML files. An entry in Pods that has no ID is a host name, and each of its DNS addresses becomes a pod.
 type Declared struct {
 	Service
 	// Limited is set if a per-pod limit applies. Without that limit, a Service with a single pod is simply called by its URL.

@@ -19,7 +19,8 @@ import (
 type Service struct {
 	// ID, if not empty, identifies a Service whose Origins can change. Its calls stay counted and queued across such a change.
 	ID string
-	// Origins are the addresses of the Service, the usual one first. If ByURL is set, an Origin with only a Host matches every port.
+	// Origins are the Service's addresses, the usual one first. For a Service with ByURL, an Origin may give just the Host, to match all
+	// ports.
 	Origins []egress.Origin
 	Pods    []Pod
 	// ByURL, if not empty, is the reason why calls must go to the Service's URL rather than straight to a pod.
@@ -85,7 +86,7 @@ func (v *View) Close() {
 	v.dialing.Wait()
 }
 
-// Use sets the policy for choosing pods. If "off" is true, the Services passed to Set are called by their URLs.
+// Use sets the policy for choosing pods. With off, no pod is chosen: calls go to each Service's own URL.
 func (v *View) Use(p balance.Policy, off bool) error {
 	v.off.Store(off)
 	return v.Balancer.SetPolicy(p)
@@ -162,8 +163,8 @@ func (v *View) find(o egress.Origin) (*Group, string) {
 	return v.find(egress.Origin{Host: o.Host, Port: o.Port})
 }
 
-// Replicas implements egress.Config.Replicas. If a per-pod limit applies, an unknown origin is treated as a single pod. This enforces the
-// limit for a new Service whose pods the View does not know yet.
+// Replicas implements egress.Config.Replicas. A new Service's pods may not be known yet. If it has a per-pod limit, it counts as one pod
+// meanwhile, so that the limit still holds.
 func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 	if v.off.Load() {
 		return nil
@@ -188,8 +189,8 @@ func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 
 // Description says how a target is called.
 type Description struct {
-	// Chosen is set if Sidestep picks the pod, even while Pods is empty. ByURL is the reason for calling the URL instead. It is
-	// empty if the target is simply a single server.
+	// Chosen means that Sidestep picks a pod for each call; Pods may still be empty. If calls go to the URL instead, ByURL says why. A
+	// plain single server needs no reason.
 	Chosen bool
 	ByURL  string
 	Pods   []State

@@ -111,8 +111,8 @@ func Format(keys []Key) []byte {
 	return b.Bytes()
 }
 
-// Replace promotes the Next key to the signing key. Signatures by the old keys stay valid. If leaked is true, the old keys still
-// verify stored records, but no longer verify payload links.
+// Replace rotates the keys: the Next key becomes the signing key, and the old keys only verify. Set leaked to make the old keys invalid
+// for payload links; they still verify stored records.
 func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	next := slices.IndexFunc(keys, func(k Key) bool { return k.Role == Next })
 	signs := keys[next]
@@ -127,7 +127,7 @@ func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	return append([]Key{signs}, was...)
 }
 
-// Read reads the key list (see File) that is next to the given file. If there is no such list, it reads the given file instead.
+// Read loads the keys from the file named "keys" in the same folder as file. If that does not exist, it loads file itself.
 func Read(file string) ([]Key, error) {
 	keys, err := ReadFile(filepath.Join(filepath.Dir(file), File))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -152,7 +152,8 @@ func ReadFile(file string) ([]Key, error) {
 // Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use installs the keys in both signers; "headers" may be nil. The first key is the signing key. Keys with the role Names are left out.
+// Use installs the keys for signing payload claims and, if headers is not nil, record headers. The first key signs, and the others only
+// verify. Keys with the role Names are skipped.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret
 	var all [][]byte
@@ -171,8 +172,8 @@ func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 // Poll is how often Follow reads the file. The kubelet takes a minute or two to update a mounted Secret.
 const Poll = 5 * time.Second
 
-// Follow polls the file until ctx ends, and calls use() whenever the keys change. Pass Read or ReadFile as "read", and the keys
-// currently in use as "was".
+// Follow polls the key file until ctx ends, and passes changed keys to use. The read argument is Read or ReadFile. The was argument holds
+// the keys now in use.
 func Follow(ctx context.Context, read func(string) ([]Key, error), file string, was []Key, use func([]Key) error, log *slog.Logger) {
 	tick := time.NewTicker(Poll)
 	defer tick.Stop()

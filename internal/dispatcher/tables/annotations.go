@@ -23,13 +23,13 @@ type Annotations struct {
 	// PerPod and PerPodIgnored are egress.Target.MaxInFlightPerPod and PerPodIgnored.
 	PerPod        int
 	PerPodIgnored bool
-	// OwnPods is not an annotation. It makes Apply set the target's LimitKey even if the step has no limit. Pods are looked up by address
-	// and LimitKey, so Services that share a URL can then each have their own pods.
+	// OwnPods lets Services that share a URL each have their own pods. Pods are looked up by address and LimitKey, so Apply then sets
+	// LimitKey even without a limit. OwnPods is not an annotation.
 	OwnPods bool
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
-	// ReadEarly is "true", "false", or "" to let BehindProxy decide. BehindProxy is not an annotation: the caller sets it for a
-	// Knative Service or a service mesh.
+	// ReadEarly is "true" or "false"; if empty, the default depends on BehindProxy. BehindProxy comes from the caller, not from an
+	// annotation, and marks a Knative Service or a step in a service mesh.
 	ReadEarly   string
 	BehindProxy bool
 	// LimitKey and IDPerLink are not annotations: the caller sets them, and Apply copies them to egress.Target. LimitKey gives a
@@ -90,7 +90,7 @@ func (a *Annotations) limit(t *egress.Target) {
 // Annotation holds the parser and the fallback value for one annotation of a step.
 type Annotation struct {
 	Read func(text string) error
-	// Careful is the conservative value that a cluster falls back to if the annotation's text is invalid.
+	// Careful is the safe value to use in cluster mode if the annotation is invalid.
 	Careful string
 }
 

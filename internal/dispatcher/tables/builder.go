@@ -81,7 +81,7 @@ type Step struct {
 	Annotations
 	// SharesHost is copied to channel.Subscription.
 	SharesHost bool
-	// Name and Elsewhere are copied to the fields Step and Elsewhere of channel.Subscription.
+	// Name becomes channel.Subscription.Step, and Elsewhere becomes channel.Subscription.Elsewhere.
 	Name      string
 	Elsewhere bool
 	// LimitedBy is the "namespace/name" of the cluster object that sets the step's limits, or "" if there are no limits.
@@ -116,7 +116,8 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Sub
 	case c.Spec.AwaitFlows && !(out.Part.Filter && s.Reply == nil):
 		out.Calls, out.Step = to.Channel, sequence.FlowName(to.Channel)
 	default:
-		// The subscriber is itself a channel, which never replies. Make it the reply destination, so that delivery stays in-process.
+		// The subscriber is one of our channels, which never replies. Treat it as the reply destination, so that the event gets there
+		// without an HTTP call.
 		out.Reply = to
 	}
 	return out

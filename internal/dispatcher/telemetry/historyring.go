@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// ring stores the latest hops (delivery attempts) as bytes, which the garbage collector need not scan. Each namespace has a lane,
-// which is a list of chunks. A full ring evicts the oldest chunk of its longest lane. All times are Unix nanoseconds.
+// ring stores the latest delivery attempts (hops), encoded as bytes so that the garbage collector need not scan them. Each namespace has
+// its own list of chunks, called a lane. When the ring is full, the longest lane loses its oldest chunk. Times are Unix nanoseconds.
 type ring struct {
 	limit, chunks int
 	lanes         map[string]*lane // keyed by namespace; if there are too many, further namespaces share the key ""
@@ -22,7 +22,7 @@ type lane struct {
 	since       int64 // entries are complete from this time on; 0 if none has been evicted
 }
 
-// idleLane is how long a namespace must be inactive for its entries to be evicted first, when the ring has too many namespaces.
+// When the ring has too many namespaces, it first evicts from those that have been inactive for idleLane.
 const idleLane = int64(time.Hour)
 
 // chunk is a sequence of encoded hops. It is append-only, so it can be read while hops are added.
@@ -58,7 +58,7 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	return nil
 }
 
-// isCrowded reports whether the ring has too many namespaces (lanes) to add another. Each wastes the unfilled part of its last chunk.
+// isCrowded reports whether new namespaces must share a lane. Lanes are limited, because each wastes the unused end of its last chunk.
 func (r *ring) isCrowded() bool { return len(r.lanes) > r.limit/2 }
 
 func (r *ring) laneOf(namespace []byte, now int64) *lane {

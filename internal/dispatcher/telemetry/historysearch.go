@@ -58,8 +58,8 @@ func (q *search) visible(h *head) bool {
 	return q.namespace == "" || string(h.namespace) == q.namespace
 }
 
-// findNames fills q.names with the source and ID of the newest events that match c. After minNames matches it may omit older
-// ones. It reports whether the result is complete.
+// findNames fills q.names with the source and ID of the events that match c. It may keep only the newest minNames, and reports whether it
+// kept all.
 func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	if names := c.Events.EventNames(); names != nil {
 		q.names = make(map[eventName]int64, len(names))

@@ -64,8 +64,8 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns the shard's chunks as several lists, each sorted newest first. It also returns the time (Unix nanoseconds) after
-// which the namespace's entries are complete, or 0 if nothing has been evicted.
+// all returns the shard's chunks as several lists, each newest first. None of the namespace's entries after since (Unix nanoseconds) has
+// been evicted; 0 means that none has at all.
 func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,8 +52,8 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: cmp.Or(h.Pod, h.Result.Pod), Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
-	// No step was called in these cases, so report success. Use a fixed step name: the flow was edited, so the subscription's current step
-	// may be unrelated to this event.
+	// An edit of the flow made the event skip a step or end early. Nothing was called, so report success. Do not use the subscription's
+	// step name, which may now be an unrelated step's.
 	switch h.Halt {
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK

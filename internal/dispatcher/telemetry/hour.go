@@ -21,8 +21,8 @@ const maxHours = 4096
 // hour is a ring buffer with one slot per minute, plus one for the current minute.
 type hour [adminapi.HourMinutes + 1]minute
 
-// minute holds one minute of statistics in 16 bytes. at is the number of minutes since 1970. lag is the backlog plus one, so that
-// 0 means unknown.
+// minute holds one minute of statistics in 16 bytes. The at field is Unix time in minutes. The lag field is the backlog plus one, so that
+// 0 can mean unknown.
 type minute struct{ at, calls, failed, lag uint32 }
 
 // of returns the slot for t's minute. A slot that still holds another minute is reset first.

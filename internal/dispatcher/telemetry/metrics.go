@@ -71,7 +71,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// These labels copy Knative's, so that existing dashboards work. So do kn_channel_name and the labels after it.
+			// These labels, and those from kn_channel_name on, match Knative's so that existing dashboards work.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",

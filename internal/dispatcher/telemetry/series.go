@@ -31,7 +31,8 @@ type hopKind struct {
 	https        int // 1 for HTTPS, otherwise 0
 }
 
-// maxHopSeries is the size at which hopSeriesCache is cleared. Clearing also frees outdated channels, to which the cache's keys point.
+// maxHopSeries is the size at which hopSeriesCache is cleared. Until then, the cache's keys keep outdated channels from being garbage
+// collected.
 const maxHopSeries = 1 << 14
 
 type hopSeriesCache struct {

@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// ids generates random trace and span IDs. A span ID in the context (chosenID) overrides the random one, so that a span can get
-// the ID that a sidecar has already sent to the step.
+// ids generates random trace and span IDs. If a sidecar has already sent a span ID to the step, our span must use the same one. The caller
+// then passes it in the context, under chosenID.
 type ids struct{}
 
 // chosenID is the context key for a predetermined span ID.

@@ -37,8 +37,8 @@ const (
 	standingsWait = 3 * time.Second
 	// standingsTimeout limits one refresh.
 	standingsTimeout = time.Minute
-	// These factors limit the backend's load. After a refresh that took d, Run pauses for standingsRest*d. If no scrape comes,
-	// Run waits historyRest*d, but at least a minute, before the next refresh.
+	// These keep refreshes from overloading the backend. After one that took d, Run pauses for standingsRest*d. It then waits for a
+	// Prometheus scrape, but no longer than max(historyRest*d, 1 minute).
 	standingsRest = 4
 	historyRest   = 50
 )

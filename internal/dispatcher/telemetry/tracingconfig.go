@@ -25,8 +25,7 @@ type TracingConfig struct {
 	// sampling decision.
 	SamplingRate float64
 
-	// sampler is true if OTEL_TRACES_SAMPLER overrides SamplingRate. endpoint is true if the SDK chooses the endpoint from
-	// OTEL_EXPORTER_OTLP_*.
+	// These record overrides from the environment: OTEL_TRACES_SAMPLER for SamplingRate, and OTEL_EXPORTER_OTLP_* for Endpoint.
 	sampler, endpoint bool
 	// unknown lists the environment variables with unsupported values.
 	unknown []unknown

@@ -38,7 +38,7 @@ type trouble struct {
 	closed  bool
 }
 
-// Limits on failure tracking. To be fair to all namespaces, budget.Usage may exceed maxWaiting and maxFailingTargets by 50%.
+// Limits on failure tracking. The two maximums are soft: budget.Usage allows 50% more, so that one namespace cannot crowd out the others.
 const (
 	// maxWaiting limits how many waiting events are tracked. Further events are not counted.
 	maxWaiting = 100_000

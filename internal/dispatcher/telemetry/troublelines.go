@@ -21,7 +21,8 @@ const (
 	logInterval = time.Second
 	// maxLines limits the log lines per interval. One extra line reports how many were suppressed.
 	maxLines = 20
-	// lasting is how long a recently recovered target must keep failing before it is logged again.
+	// lasting keeps a flapping target out of the log. If it fails again soon after recovering, it must keep failing this long to be
+	// logged.
 	lasting = 10 * time.Second
 	// remembered is how long after a recovery a new failure counts as a recurrence.
 	remembered = 10 * time.Minute
@@ -98,7 +99,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s %s after %s: %s", s.what, state, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// Postpone logAt. If the target fails again before then, the failure is logged only if it persists.
+		// Keep a flapping target out of the log: until logAt, a new failure is logged only if it persists.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:

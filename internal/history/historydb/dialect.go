@@ -8,10 +8,10 @@ import (
 
 // dialect holds the differences between SQLite and PostgreSQL.
 type dialect struct {
-	// types expands the {...} placeholders in the schema. "{, n}" adds the column n to an index; SQLite includes that column
-	// implicitly.
+	// types expands the {...} placeholders in the schema. For example, "{, n}" adds column n to a PostgreSQL index. SQLite's indexes
+	// include n anyway.
 	types *strings.Replacer
-	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
+	// The statements that start a write transaction, and that block other schema migrations until it ends.
 	begin, lockSchema string
 	// setPath, if not empty, is a statement that selects the schema for the current transaction.
 	setPath string
@@ -22,10 +22,11 @@ type dialect struct {
 	forUpdate string
 	// snapshot lets several queries see the same state.
 	snapshot sql.IsolationLevel
-	// rows is the most rows per statement, a power of four. It is 1 for SQLite, as batching only saves network round trips.
+	// rows limits the rows in one SQL statement, and must be a power of four. It is 1 for SQLite, which has no network round trips to
+	// save.
 	rows int
-	// insert is the INSERT keyword. For SQLite it includes OR FAIL, which skips the work of making each statement undoable. That
-	// is safe because any error aborts the whole transaction.
+	// insert begins an INSERT statement. SQLite gets "OR FAIL", which saves the cost of being able to undo a single statement. We roll
+	// back the whole transaction on any error anyway.
 	insert string
 	// numbered is set if parameters are written $1, $2 and so on.
 	numbered bool

@@ -28,8 +28,8 @@ type selection struct {
 	from  string
 	terms []string
 	args  []any
-	// order is the alias of the table whose index drives the query. Qualify the columns namespace, flow, started and n with this alias, so
-	// that the database takes them from the index and need not read the run's row.
+	// order is the alias of the table whose index drives the query. Use it for the columns namespace, flow, started and n, which can then
+	// be read from the index alone.
 	order string
 }
 
@@ -105,7 +105,7 @@ const (
 	byNumber = "number"
 )
 
-// inSpan selects the part of a span that lies in q's time range, using only the span's index.
+// inSpan builds an index-only query for the index range p, narrowed to q's time range.
 func (d *dialect) inSpan(p span, q *history.Query) *selection {
 	s := &selection{from: d.runsBy(p.index), order: "r"}
 	if p.index == byLabel {
@@ -172,8 +172,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	// Consider the flow index only in the first count, up to fewRuns. The other indexes can filter by flow too, so the flow index beats
-	// them only if the flow has few runs.
+	// The flow index wins only if the flow has few runs, because the other indexes can filter by flow too. So it competes only in the
+	// first round, which counts up to fewRuns.
 	if narrows {
 		all = append(all, flows)
 	}
@@ -186,8 +186,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 
 var trailingZeros = regexp.MustCompile(`^-?\d+\.\d*0$`)
 
-// resolveNumbers strips trailing zeros from the decimal label values in q, because the number 19.90 is recorded as 19.9. If some run has
-// the exact value, that value is a string and stays unchanged: version 1.10 is not version 1.1.
+// resolveNumbers lets a query for the label value 19.90 find the number recorded as 19.9, by stripping trailing zeros in q. A value that
+// some run has exactly is left alone, since version 1.10 is not version 1.1.
 func (r *reader) resolveNumbers(q *history.Query) error {
 	q.Labels = maps.Clone(q.Labels)
 	for name, value := range q.Labels {
@@ -206,8 +206,8 @@ func (r *reader) resolveNumbers(q *history.Query) error {
 	return nil
 }
 
-// spansEndedSince returns the index ranges that cover all runs that ended since the given time. End times are not indexed, but a
-// run's duration bucket (its pace) bounds how much earlier the run started.
+// spansEndedSince returns the index ranges to scan for runs that ended since the given time. Only start times and duration buckets (paces)
+// are indexed. So for each bucket, the range starts earlier by that bucket's longest duration.
 func spansEndedSince(since time.Time) []span {
 	recent := since.Add(-paces[0]).UnixMicro()
 	spans := []span{{"started", "r.started >= ?", []any{recent}}}
@@ -228,8 +228,8 @@ func plansOf(q *history.Query) (plans [][]span) {
 	}
 	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
 		var spans []span
-		// Add one index range per duration bucket, slowest first. The fastest bucket goes last, because it may hold runs that are
-		// not slow enough. By then the result page is probably full, so most of that bucket can be skipped.
+		// Scan the duration buckets from slowest to fastest. Only the last one has runs that are too fast to match, and a page that is
+		// full by then lets us skip most of it.
 		for pace := len(paces); pace >= least; pace-- {
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
@@ -244,7 +244,8 @@ func plansOf(q *history.Query) (plans [][]span) {
 	return plans
 }
 
-// shortest returns the plan with the fewest index entries. If all plans reach the given limit, it returns the first plan.
+// shortest returns the plan that scans the fewest index entries, counting each only up to limit. If none stays below limit, it returns the
+// first plan and false.
 func (r *reader) shortest(plans [][]span, q *history.Query, limit int) (best []span, found bool, _ error) {
 	if best = plans[0]; len(plans) == 1 {
 		return best, true, nil
@@ -280,10 +281,9 @@ func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ e
 	return spans, len(spans) <= maxMerged, err
 }
 
-// spansOfID returns the index ranges of the runs with this event ID or, if there are none, with this $workflow.id.
-//
-// Workflow IDs are random, so a plain index on them would cost one page write per run. Their index is instead split into blocks of 12000
-// consecutive runs, and the query looks in each block. After every 64th block, it skips ahead over any empty blocks.
+// spansOfID returns the index ranges of the runs with this event ID or, failing that, this $workflow.id. Workflow IDs are random, so
+// indexing them directly would cost a page write per run. The index therefore groups runs into blocks of 12000 first, and the query must
+// probe every block. Every 64 blocks, it skips ahead over empty ones.
 func (r *reader) spansOfID(id string) (spans []span, err error) {
 	sent := uuid.Validate(id) != nil
 	if !sent {

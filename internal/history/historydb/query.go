@@ -118,7 +118,8 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	return counts, nil
 }
 
-// asksAboutEnd reports whether q filters by the end of runs, which neither sidestep_counts nor sidestep_labels has.
+// asksAboutEnd reports whether q filters by end time or duration. The tables sidestep_counts and sidestep_labels have neither, so they
+// cannot answer it.
 func asksAboutEnd(q *history.Query) bool {
 	return q.SlowerThan > 0 || !q.EndedSince.IsZero() || !q.EndedUntil.IsZero()
 }

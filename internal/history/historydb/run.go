@@ -27,7 +27,7 @@ func (db *DB) RunPage(ctx context.Context, key history.Key, skip int) (*history.
 	})
 }
 
-// runWith loads a run's summary and some of its entries. choose returns the names of the entries (activations) to load.
+// runWith loads a run's summary, and the entries whose names the choose callback returns.
 func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader, *row) ([]any, error)) (run *history.Run, err error) {
 	if db.Unused() {
 		return nil, history.ErrNotFound
@@ -87,7 +87,8 @@ func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 	})
 }
 
-// activationsAtEnd lists a run's first (ASC) or last (DESC) activations. It selects only names, as whole entries are too large to sort.
+// activationsAtEnd returns the names of a run's first (ASC) or last (DESC) history entries. It leaves out their contents, which are too
+// large to sort.
 func (r *reader) activationsAtEnd(run *row, direction string, limit int64, skip int) (names []any, err error) {
 	var sum int64
 	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ? OFFSET ?", direction)

@@ -21,8 +21,8 @@ const (
 	minFile     = 16 << 20
 	// rememberFor is the minimum time that rows of sidestep_gaps and sidestep_forgotten are kept, unless their table is full.
 	rememberFor = 30 * 24 * time.Hour
-	// sidestep_gaps and sidestep_forgotten are each limited to (size cap / bytesPerRemembered) rows, which take a few percent of
-	// the database's size cap. The limit is never below minRemembered rows.
+	// These keep the tables sidestep_gaps and sidestep_forgotten to a few percent of the database's size cap. Each may have
+	// max(cap/bytesPerRemembered, minRemembered) rows.
 	bytesPerRemembered = 8 << 10
 	minRemembered      = 1000
 )
@@ -46,8 +46,8 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		// Writes ignore an erased run's entries up to the time "through". A dead-lettered run, or one whose status is unknown, may still
-		// be redriven. End that period at its last update, so that the redrive is recorded.
+		// Normally all later entries of an erased run are ignored. But this run may still be redriven, which must be recorded. So ignore
+		// only the entries up to its last update.
 		if r.Status == history.Dead || r.Status == history.Unknown {
 			through = r.Updated.UnixMicro()
 		}
@@ -112,8 +112,8 @@ func (db *DB) Sweep(ctx context.Context) error {
 
 func (t *tx) tidy(now time.Time, maxRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
-	// Delete old definitions that no run can be using. Writers resend a definition within the grace period while they use it. So a run
-	// that started more than that period after the definition's last write cannot refer to it.
+	// Delete the definitions that no stored run can refer to. While a definition is in use, it is rewritten at least once per grace
+	// period. So only runs that started before written + grace can refer to it.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
 		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
 	if err != nil {

@@ -5,14 +5,13 @@ import (
 	"time"
 )
 
-// flowSizes yields one row with the size of each flow's runs, and one row per definition, allowing 200 bytes for its key.
-// sidestep_flows cannot track definitions, because older releases add and delete them without updating it. octet_length is cheap:
-// neither database reads the text.
+// flowSizes is a subquery for the bytes that each flow uses, in runs and in definitions (plus 200 per key). Definitions are measured on
+// the spot, because older releases would not keep a running total up to date. That is cheap, since octet_length does not read the text.
 const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
 	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
 
-// graceAtCap replaces history.DefinitionGrace while the database is over its size cap. This shorter period is still safe, because
-// a definition that is in use is written again every minute.
+// graceAtCap is how long unused flow definitions are kept while the database is over its size cap, in place of history.DefinitionGrace. It
+// is long enough, because a definition in use is rewritten every minute.
 const graceAtCap = 10 * time.Minute
 
 // trim deletes runs and their definitions while history exceeds its cap. It stops after freeing about the given number of bytes.

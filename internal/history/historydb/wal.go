@@ -16,12 +16,13 @@ const checkpointWait = 500 * time.Millisecond
 type walState struct {
 	// hasErased is set if Forget has deleted a run since the write-ahead log was last emptied.
 	hasErased atomic.Bool
-	// wasEmptied is set by the first successful checkpoint. One is needed after every start, because the write-ahead log may still contain
-	// runs that the previous process deleted.
+	// wasEmptied is set once this process has emptied the write-ahead log. Until then, the log may contain runs that the previous process
+	// erased.
 	wasEmptied atomic.Bool
 }
 
-// eraseFromFiles runs a checkpoint after a run was deleted. It does not wait for readers if they already blocked the last checkpoint.
+// eraseFromFiles forces a WAL checkpoint, so that a deleted run's bytes leave SQLite's files. Readers can block a checkpoint. If they
+// blocked the last one, it does not wait for them again.
 func (db *DB) eraseFromFiles(ctx context.Context) error {
 	return db.withWriter(ctx, func(ctx context.Context, w *writer) error {
 		if db.wal.hasErased.Swap(true) {

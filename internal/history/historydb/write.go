@@ -16,7 +16,7 @@ var (
 	insertActivations = insert("sidestep_stints", "n, stint, began, seq, entry", "")
 	insertLabels      = insert("sidestep_labels", "name, value, started, n, namespace, flow", "ON CONFLICT DO NOTHING")
 	deleteLabels      = bulk{"DELETE FROM sidestep_labels WHERE ", "(name = ? AND value = ? AND started = ? AND n = ? AND namespace = ? AND flow = ?)", " OR ", ""}
-	// updateRuns omits the columns that seldom change after a run's first entry, so that SQLite need not update their indexes.
+	// updateRuns is the cheap update. It skips the columns that seldom change, so that SQLite need not touch their indexes.
 	updateRuns  = replaceRuns("source, type, kind, definition, version, status, took, pace, updated, calls, retries, error, labels, progress, stints, bytes, keep, expires")
 	rewriteRuns = replaceRuns(strings.TrimPrefix(runColumns, "n, "))
 	addCounts   = insert("sidestep_counts", "started, namespace, flow, definition, version, status, runs",
@@ -154,9 +154,8 @@ func (t *tx) lookUp(runs [][]*activation) (*known, error) {
 	return k, nil
 }
 
-// wanted filters a run's new entries, so that they do not needlessly recreate a deleted run. This applies if Forget erased the run, or if
-// the first entry marks it as Unknown. A missing row is then recreated only if an entry shows real work: anything but a drop, an expiry or
-// a cancellation.
+// wanted drops late entries that would bring a deleted run back into history. It checks runs that Forget erased, and runs whose first new
+// entry has the status Unknown. Such a run is recreated only for real work, not for a drop, an expiry or a cancellation.
 func (k *known) wanted(activations []*activation) []*activation {
 	key := activations[0].Key
 	through, forgotten := k.forgotten[key]

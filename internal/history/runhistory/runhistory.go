@@ -62,7 +62,7 @@ type health struct {
 	err error
 }
 
-// Use applies settings without waiting for a database. To disable history, pass the reason as "off". Calls must not overlap.
+// Use applies settings without waiting for a database. A non-empty off disables history, and says why. Calls must not overlap.
 func (k *Keeper) Use(c *manifest.Config, off string) {
 	was, next := cmp.Or(k.choice.Load(), new(choice)), &choice{config: *c}
 	switch p := c.RunHistory.Postgres; {

@@ -46,7 +46,7 @@ func isSequence(channel string) bool {
 
 func channelOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Channel }
 
-// channel returns the name of the channel that the event is in. The argument is s's key in the map whereabouts.at.
+// channel returns the name of the channel that the event is in. Pass the key under which s is stored in whereabouts.at.
 func (s *stay) channel(at string) string {
 	if channel, is := strings.CutPrefix(at, inChannel); is {
 		return channel
@@ -97,7 +97,7 @@ const (
 	notSeen   = "its way to other steps is not remembered"
 )
 
-// doubt means that the event's recorded attempts are incomplete, so it may also be at an unknown step of this channel's flow.
+// doubt records that we may have lost track of the event, which could be at any step of this channel's flow.
 type doubt struct {
 	channel string
 	since   time.Time
@@ -110,8 +110,8 @@ func (w *whereabouts) doubt(channel string, since time.Time, because string) {
 	}
 }
 
-// doubtBeginning handles an event whose entry into its flow was not recorded. If the flow fans out, attempts on other branches may be
-// missing too, so doubtBeginning notes that the event may also be there.
+// doubtBeginning handles an event whose earliest attempts are missing from the record. If its flow fans out, whole branches may be missing
+// too, so the event's position is marked as uncertain.
 func (w *whereabouts) doubtBeginning() {
 	first := w.first()
 	if first.Leg == adminapi.FromOutside || isSequence(channelOf(first)) {
@@ -132,8 +132,8 @@ func (w *whereabouts) first() *adminapi.Hop {
 	return &w.event.Hops[0]
 }
 
-// doubtEdits forgets where the event waits, if its Parallel or channel was edited during the wait. The edit may have moved the
-// event to another branch, and such a move is not recorded.
+// doubtEdits marks a waiting event's position as unknown if its Parallel or channel was edited meanwhile. An edit can move the event to
+// another branch without leaving a record.
 func (w *whereabouts) doubtEdits() {
 	for _, at := range slices.Sorted(maps.Keys(w.at)) {
 		s := w.at[at]
@@ -148,15 +148,16 @@ func (w *whereabouts) doubtEdits() {
 	}
 }
 
-// passesOver reports whether the event skips the given filter step because its Parallel branch was removed before the event arrived.
+// passesOver reports whether the event skips a Parallel's filter step. It does if the filter's branch was removed before the event
+// arrived.
 func (w *whereabouts) passesOver(filter *adminapi.Step, s *stay) bool {
 	return filter.Kind == "Parallel" && !filter.Edited.After(s.chain) && slices.ContainsFunc(w.Steps, func(branch adminapi.Step) bool {
 		return branch.Removed && branch.Channel == filter.Reply && sameFlow(branch.Channel, filter.Channel)
 	})
 }
 
-// moved reports whether an edit to a Sequence may have moved a waiting event to another subscription. An event that has not yet
-// reached any step is unaffected: it starts at whichever step is now first.
+// moved reports whether a waiting event's step may now have another subscription, because its Sequence was edited. An event that has not
+// started yet never counts: it simply begins at the new first step.
 func (w *whereabouts) moved(at string, s *stay) bool {
 	channel := s.channel(at)
 	if at == inChannel+channel && (strings.HasSuffix(channel, "-0") || len(w.unreached(channel, s)) == 0) {
@@ -165,14 +166,15 @@ func (w *whereabouts) moved(at string, s *stay) bool {
 	return isSequence(channel) && (w.edited(channel, s.chain, time.Time{}) || w.isRedrivenElsewhere(at, s))
 }
 
-// isRedrivenElsewhere reports whether a dead letter was redriven to a subscription that now serves a different step.
+// isRedrivenElsewhere reports whether a redriven dead letter's subscription now calls another step than the one that failed, because the
+// flow was edited.
 func (w *whereabouts) isRedrivenElsewhere(at string, s *stay) bool {
 	step := w.step(at)
 	return s.stored != nil && s.stored.Ending == adminapi.Redriven && step != nil && !step.Edited.IsZero() && step.Name != stepOf(s.stored)
 }
 
-// afterEdit locates an event that was waiting while its Sequence was changed. An event that had failed waits for the same step,
-// even if that step has moved. For any other event the step is unknown, so only the flow is reported.
+// afterEdit locates an event that was waiting while its Sequence was edited. If it awaits a retry, we find its step by the address that
+// failed. For other events we know only the flow.
 func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	flow := w.stepIn(channel)
 	for i := range w.Steps {
@@ -189,8 +191,8 @@ func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 // reportingDelay is how long the store's counts and the hops may lag behind an event's real position.
 const reportingDelay = 5 * time.Second
 
-// checked returns n, unless n claims that the event waits in a flow whose backlog is empty. Then it returns "not known", because
-// some dispatcher must have delivered the event without our seeing the attempt.
+// checked verifies a "waiting" position against the flow's backlog. If the backlog is empty, the event was delivered without our seeing
+// it, so the position becomes "not known".
 func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	s := w.step(n.Subscription)
 	if n.State != adminapi.Waiting || s == nil || w.Backlog == nil || w.Left == nil || w.Now.Sub(n.Since) < reportingDelay || len(w.event.UnderWay) > 0 {
@@ -205,9 +207,8 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts appends a "not known" position for each flow in which the event's recorded attempts are incomplete (w.doubts). It skips flows
-// that are known to store no events. If the given positions already show the event as unfinished, it also skips flows that were not edited
-// while the event waited.
+// withDoubts adds a "not known" position for each flow where we may have lost track of the event (w.doubts). A flow that stores no events
+// is ruled out. If the event is already shown as unfinished somewhere, only edited flows are added.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone

@@ -20,10 +20,11 @@ func isJoin(dest string) bool {
 	return !strings.Contains(dest, "://") && (strings.HasSuffix(dest, toJoin) || strings.HasSuffix(dest, fromJoin))
 }
 
-// inMemory reports whether h is a join operation that wrote no record: the last part arriving, or the combined event leaving.
+// inMemory reports whether h entered or left a join without being stored. That applies to the last event to arrive, and to the combined
+// event.
 func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
 
-// sameJoining reports whether a and b record the same completion of a join. Each joined event gets its own hop for that completion.
+// sameJoining reports whether hops a and b are duplicates: a join's completion is recorded once for each event that it combined.
 func sameJoining(a, b *adminapi.Hop) bool {
 	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
 }
@@ -39,15 +40,16 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		// The combined event continues at the subscription that runs the join, and will overwrite its entry in w.at. If a branch is still
-		// busy at that subscription, we lose track of the branch, so mark its location as uncertain.
+		// w.at tracks one position per subscription, and the joined event is about to take this one. If a branch is still running here, we
+		// lose sight of it, so mark its position as uncertain.
 		if w.isAtHost(h) {
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}
 		return true
 	}
 	w.arrived(h)
-	// The event has left its step for the join. A failed branch stays listed at the step, as it has yet to store its dead letter.
+	// The event has moved from its step to the join. If the step failed, keep that position too: a dead letter is still to be stored
+	// there.
 	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil {
 		delete(w.at, at)
 	}
@@ -55,7 +57,7 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	return true
 }
 
-// isAtHost reports whether a copy of the event was still at the subscription that runs the join when the join completed.
+// isAtHost reports whether a join completed while one branch was still running at the join's own subscription.
 func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	host := subscriptionOf(joined)
 	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {

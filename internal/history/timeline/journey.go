@@ -12,8 +12,8 @@ import (
 type Journey struct {
 	// Title and About form the heading above the timeline.
 	Title, About string
-	// Channel is where the event was posted, Posted is when, and Accepted is how long the post took. If Channel is empty, the
-	// post was not observed and the timeline begins with the first hop.
+	// The request that posted the event: its channel, its start time and its duration. Channel is empty if we did not see that request;
+	// the timeline then begins with the first hop.
 	Channel  string
 	Posted   time.Time
 	Accepted time.Duration

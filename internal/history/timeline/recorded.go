@@ -52,8 +52,8 @@ func OfRecorded(r *adminapi.RecordedRun) adminapi.Event {
 	return e
 }
 
-// setRealPauses replaces each planned retry delay with the actual one, which a busy server or a restart may have lengthened. It
-// keeps the planned delay if iterations of a parallel loop wait together, because their attempts cannot be told apart.
+// setRealPauses replaces each planned retry delay with the real one, which a busy server or a restart may have lengthened. In a parallel
+// loop it may be unclear which retry follows which failure, and the planned delay then stays.
 func setRealPauses(hops []adminapi.Hop) {
 	type attempt struct {
 		task, dest string
@@ -75,7 +75,7 @@ func setRealPauses(hops []adminapi.Hop) {
 	}
 }
 
-// afterLongestGap returns the index of the hop after the longest pause. The caller assumes that missing calls happened in that pause.
+// afterLongestGap guesses where calls are missing from a timeline: in its longest pause. It returns the index of the hop after that pause.
 func afterLongestGap(hops []adminapi.Hop) (at int) {
 	var longest time.Duration
 	for i := 1; i < len(hops); i++ {
@@ -91,7 +91,7 @@ type hopBuilder struct {
 	run   *adminapi.ToldRun
 	hops  []adminapi.Hop
 	began []adminapi.Begun // tasks started since the last hop
-	// sink is the sink that received the run's last dead letter. deleted is the phrase to append if the dead letter was deleted.
+	// What became of the run's last dead letter: the sink that received it, and a phrase for the user if it was deleted.
 	sink, deleted string
 }
 
@@ -170,7 +170,7 @@ func statusOf(s *history.Step) int {
 	return s.Status
 }
 
-// end appends a hop if e ended in a failure or cancellation. It adds none for success, as e may be only one branch of the run.
+// end adds a final hop if e failed or was cancelled. A successful e adds none, because other branches of the run may still be going.
 func (t *hopBuilder) end(e *history.Entry) {
 	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
 		return
@@ -247,7 +247,8 @@ func (t *hopBuilder) seenBy() (steps []string) {
 	}
 	for i := range t.hops {
 		h := &t.hops[i]
-		// In a completed run, also list a step that only ever returned errors. It must have been removed since, but it did see the event.
+		// If the run completed although a step only returned errors, that step must have been removed. List it anyway, since it saw the
+		// event.
 		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed
 		if h.IsCall() && h.Leg == adminapi.ToStep && passed && !slices.Contains(steps, h.Task) {
 			steps = append(steps, h.Task)

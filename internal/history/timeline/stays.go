@@ -156,7 +156,7 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 	}
 }
 
-// inChannel describes an event stored in a channel, with one position per subscription that has not yet received it.
+// inChannel lists the positions of an event that is stored in a channel: one for each subscription that has yet to receive it.
 func (w *whereabouts) inChannel(channel string, s *stay) (all []adminapi.Now) {
 	switch at := slices.IndexFunc(w.Steps, func(step adminapi.Step) bool { return step.Channel == channel }); {
 	case at < 0:

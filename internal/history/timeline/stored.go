@@ -11,9 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file corrects an event's position (where it is now) with data from the store. The position derived from recorded attempts
-// is preferred, as it is more detailed and more current. The store is used where the attempts are inconclusive, as after a
-// restart or a change to the flow.
+// There are two sources for where an event is now: its recorded delivery attempts, and the stored events. This file combines them. The
+// attempts win, being more detailed and more current. The store fills their gaps, as after a restart or an edit of the flow.
 
 // OfRun returns the position of a stored run.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
@@ -55,8 +54,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
 	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
-		// Name no particular step. The record stays in the Broker's log until all Triggers are done, so it may be waiting for any
-		// of them.
+		// We cannot tell which Trigger the event waits for, because it stays in the Broker's log until all are done.
 		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
 	}
 	if r.LeavesStepOut() {
@@ -76,8 +74,8 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	// untold[i] is set if event i waits for a reason that only the store knows: its flow was removed, or it waits for a limit, for a newer
-	// flow version or for a nested flow.
+	// untold marks the events whose wait does not show in their delivery attempts, so that we must trust the store. Examples are waits for
+	// a rate limit, a nested flow or a newer flow version.
 	untold := make([]bool, len(seen.Events))
 	someCancelled := false
 	for i := range runs {
@@ -97,7 +95,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		withStoredTasks(e.Now, stored)
 		withStoredCauses(e.Now, stored)
 		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
-			// Drop the "may be elsewhere" placeholders, because the store was searched and has nothing more for this event.
+			// The store has no record of this event, so drop the positions that only say that it might be somewhere else.
 			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere)
 		}
 		switch {
@@ -122,7 +120,8 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 // inBacklog is the suffix of a reason that only gives the backlog size, as in "3 events wait there".
 const inBacklog = " there"
 
-// withStoredCauses copies the store's reason to each waiting position that has no specific reason of its own.
+// withStoredCauses fills in why an event is waiting, using the matching entry in stored. It replaces only a missing reason, or one that
+// just gives the backlog's size.
 func withStoredCauses(positions, stored []adminapi.Now) {
 	for i := range positions {
 		for _, s := range stored {
@@ -138,9 +137,8 @@ func withStoredCauses(positions, stored []adminapi.Now) {
 // ackedWithin is how long an event's record may remain in the store after its last hop.
 const ackedWithin = 3 * time.Second
 
-// seemsDone returns the index of a workflow run that looks finished from its recorded attempts, although the store shows it waiting at n.
-// It returns -1 if there is none. This happens because no attempt is recorded while a run waits for a nested flow to start, or for that
-// flow's answer to be stored.
+// seemsDone finds a workflow run that wrongly looks finished, though the store shows it waiting at n. It returns the index in events, or
+// -1. Runs look that way while they wait for a nested flow to start or to store its answer, because no attempt is recorded then.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -208,13 +206,13 @@ func isOpen(n adminapi.Now) bool {
 
 func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
 
-// mayBeElsewhere reports whether n is a "not known" placeholder that names no particular subscription.
+// mayBeElsewhere reports whether n says only that the event's position is unknown, without naming a subscription.
 func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 
-// isOtherStep reports whether n and the store disagree about which step the event is at, although they name the same subscription. That
-// can happen after the flow was edited.
+// isOtherStep reports whether the store names a different step than n for the same subscription. Editing a flow can change which step a
+// subscription calls.
 func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
 	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
 		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step

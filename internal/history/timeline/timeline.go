@@ -27,7 +27,7 @@ type Drawer struct {
 // layout holds the column widths of a line.
 type layout struct {
 	clock, to, how, bar int
-	// merged is set in narrow layouts, where a remark replaces the text of the "how" column.
+	// merged means that there is no room for a remarks column, so remarks overwrite the "how" column.
 	merged bool
 }
 
@@ -169,7 +169,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	return r
 }
 
-// byReference notes in the row that the data was passed by reference, next to how the event itself arrived.
+// byReference adds a remark to the row that the step got a URL in place of the event's data.
 func (r *row) byReference(h *adminapi.Hop) {
 	came, data := "stored", terminal.Size(h.Bytes)+" by reference"
 	switch h.Travel {

@@ -24,7 +24,7 @@ type Known struct {
 	Backlog func(*adminapi.Step) *adminapi.Step
 	// Left counts the stored events of a step's flow. If it is nil or returns false, the counts are unknown.
 	Left func(*adminapi.Step) (Left, bool)
-	// Letters returns stored dead letters, and true if they include all dead letters of the event. The field may be nil.
+	// Letters, if not nil, lists stored dead letters. It returns false if the list may be missing some of this event's.
 	Letters func() ([]adminapi.DeadLetter, bool)
 	// Joins lists joins, each with its waiting events that match the WaitChoice. It may be nil.
 	Joins func(adminapi.WaitChoice) ([]adminapi.Join, error)
@@ -85,7 +85,8 @@ type whereabouts struct {
 // stay is an event's state at one subscription or channel. Its non-nil Hop field tells why the event is there.
 type stay struct {
 	since time.Time
-	// chain is when the series of direct step-to-step calls that led here began. That time determines the flow version in use.
+	// chain is when the event began its current series of direct step-to-step calls. The event follows the flow as it was defined at that
+	// time.
 	chain time.Time
 
 	stored   *adminapi.Hop // the event was stored, and is waiting
@@ -98,7 +99,8 @@ type stay struct {
 	spilled bool // the event was stored after its failed attempt
 }
 
-// onlyInMemory reports whether the event bypassed the log on its way to a step, failed there, and has not been stored since.
+// onlyInMemory reports whether a step failed on an event that is not in that step's log. The event came straight from the previous step,
+// and has not been stored since.
 func (s *stay) onlyInMemory() bool {
 	return s.failed != nil && s.failed.Leg == adminapi.ToStep && s.failed.Travel == adminapi.ShortCircuited && !s.spilled
 }
@@ -198,8 +200,8 @@ func meetsEdit(h *adminapi.Hop) bool {
 	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
 }
 
-// followEdit handles a hop in which a change to the flow made the event skip a step or end early. It forgets where the event was
-// before, and adds any skipped step to w.leftOut. That step's name is known only if the event had failed there.
+// followEdit handles an event that skipped a step, or ended early, because its flow was edited. It clears the event's old position, and
+// lists the skipped step in w.leftOut. We can name that step only if the event had failed there.
 func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	name := adminapi.RemovedStep
 	for at, s := range w.at {
@@ -207,7 +209,7 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 			continue
 		}
 		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
-			// Keep this entry. It has the same timestamp as h, but says where the event was stored after h.
+			// Keep this position: the event was stored here after h, although the timestamps are equal.
 			continue
 		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
@@ -226,7 +228,7 @@ func (w *whereabouts) hasStep(channel, name string) bool {
 	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
-// enter records in w.at that the event is now at each Trigger or channel that h stored it for.
+// enter records in w.at where h stored the event: at one or more Triggers, or in a channel.
 func (w *whereabouts) enter(h *adminapi.Hop) {
 	switch {
 	case h.For != "":
@@ -274,7 +276,7 @@ func answeredWith(h, next *adminapi.Hop) bool {
 	return h.ID == next.ID && h.Source == next.Source
 }
 
-// begun places the event at the step of the in-flight attempt h. It does nothing if the attempt is already known to have finished.
+// begun records that the event is now at the step that attempt h is calling. It ignores h if that attempt is known to have finished.
 func (w *whereabouts) begun(h *adminapi.Hop) {
 	if last, ok := w.reached[subscriptionOf(h)]; ok && !last.Before(h.Start) {
 		return
@@ -335,7 +337,7 @@ func (w *whereabouts) unwanted(h *adminapi.Hop) string {
 // done describes an event that has nothing left to do.
 func (w *whereabouts) done() adminapi.Now {
 	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "it has reached its end"}
-	// If the event came from another flow, it may still be active there. So name the flow in which it is done.
+	// Say which flow has ended, because the event came from another flow and may still be running there.
 	if first := w.first(); first.Leg != adminapi.FromOutside {
 		if s := w.stepIn(channelOf(first)); s != nil {
 			now.Text += " in " + Place(flowOf(s))

@@ -10,11 +10,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file merges three sources. History has a run's past and its end, but not the work since the run last waited. The store
-// shows where an unfinished run waits. Recent calls show what the run is doing right now.
+// This file builds one picture of a run from three sources. The history database covers the run up to its last wait, or its end. The
+// stored events show where it waits now. The dispatchers' recent calls show what it is doing now.
 
-// WithRecorded replaces the recently seen events with the matching runs from history. An event that also passed through a flow
-// without history is kept next to its runs.
+// WithRecorded merges runs from the history database into seen, where they replace the matching events. An event stays in seen too if it
+// passed through a flow that records no history.
 func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
 	runs := make([]*joined, len(recorded.Runs))

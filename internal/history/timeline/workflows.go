@@ -92,8 +92,8 @@ func withStoredTasks(positions, stored []adminapi.Now) {
 	}
 }
 
-// inMailbox rewords n for a workflow run that waits for an event or a callback. The command "joins release" cannot end such a
-// wait, so inMailbox clears n.Wait, the ID that the command takes.
+// inMailbox rewords n for a workflow run that waits for an event or a callback. It clears n.Wait, the ID to give to "joins release",
+// because that command cannot end such a wait.
 func inMailbox(n adminapi.Now, step string) adminapi.Now {
 	n.Step, n.Text = step, forSignal+withTasks(step, n.Tasks...)
 	n.Because, n.Wait, n.Late, n.Wakes = "", "", false, n.Until != nil

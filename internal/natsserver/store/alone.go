@@ -57,7 +57,8 @@ func memberName(name string) string {
 	return string(sum[:length])
 }
 
-// companionOptions returns the options of a companion server, whose only purpose is to give the real server a route.
+// companionOptions configures a dummy second server. A clustered NATS server does nothing until it has a route to a peer, and the dummy is
+// that peer.
 func companionOptions(of *server.Options) *server.Options {
 	return &server.Options{
 		ServerName: of.ServerName + "-companion",

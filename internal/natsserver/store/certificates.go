@@ -85,8 +85,8 @@ func (c *certificates) forClients() *tls.Config {
 	}
 }
 
-// forMembers returns the mutual TLS configuration for connections between members, which all present the same certificate. It
-// returns nil until TLS is required, because some members may not support it yet.
+// forMembers returns the mutual TLS configuration between the store's servers, which share one certificate. It is nil while TLS is still
+// optional, because some servers may not support TLS yet.
 func (c *certificates) forMembers() *tls.Config {
 	if !c.now.Load().required {
 		return nil
@@ -95,7 +95,7 @@ func (c *certificates) forMembers() *tls.Config {
 		MinVersion:           tls.VersionTLS13,
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.show() },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.show() },
-		// Both sides verify the peer in verifyMember. A fixed CA pool would need an options reload on every renewal, which
+		// Verify peers in verifyMember, not with a fixed CA pool. Replacing a pool at each renewal would need a server reload, which
 		// disconnects all clients.
 		ClientAuth:         tls.RequireAnyClientCert,
 		InsecureSkipVerify: true, // VerifyConnection verifies the peer instead

@@ -67,7 +67,7 @@ func (g *growth) isDone() bool {
 	}
 }
 
-// admits waits up to admitWithin for all streams to be replicated, and reports whether they are.
+// admits reports whether all streams are fully replicated, waiting up to admitWithin for that.
 func (g *growth) admits() bool {
 	select {
 	case <-g.done:
@@ -110,8 +110,8 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	// acts reports whether this server may update streams. Normally only the leader may. Without a catalog stream every server may,
-	// because the leader may have finished before a payload bucket was created, and would then never replicate that bucket.
+	// acts reports whether this server may add replicas to streams. Normally only the leader does. If there is no catalog stream, any
+	// server may: the leader may have finished already, and would miss a payload bucket created since.
 	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)

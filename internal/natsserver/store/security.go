@@ -13,7 +13,8 @@ import (
 const (
 	// certificatesPoll is how often the certificate files are reread. A kubelet takes a minute or two to update a mounted Secret.
 	certificatesPoll = 5 * time.Second
-	// membersGrace is how long peer servers may stay connected without TLS once it is required, so that they can see the change too.
+	// membersGrace is how long existing plaintext connections between servers survive after TLS becomes required. It gives the peers time
+	// to see the new setting.
 	membersGrace = 10 * time.Minute
 	// handshakeTimeout is the TLS handshake timeout in seconds. It is generous because the CPUs may be busy.
 	handshakeTimeout = 10

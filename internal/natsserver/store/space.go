@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// keepFree is the percentage of the disk that records may not use. On a full disk, the server can lose more than just new records.
+	// keepFree is the percentage of the disk to keep free of records. If the disk fills up, the server can lose existing data too.
 	keepFree = 10
-	// lastFree is how many bytes to leave free even if other files fill the disk. Small disks leave keepFree/2 percent instead.
+	// lastFree is the free disk space, in bytes, at which the server stops storing, whatever has filled the disk. It is capped at
+	// keepFree/2 percent of the disk.
 	lastFree  = 256 << 20
 	spacePoll = 500 * time.Millisecond
 )
@@ -29,9 +30,9 @@ func diskSpace(dir string) (maxBytes, left int64, _ error) {
 	return percent * (100 - keepFree), int64(s.Bavail)*int64(s.Bsize) - min(lastFree, percent*keepFree/2), nil
 }
 
-// setAccountLimit sets the JetStream account's storage limit, which clients use to reject events and compute quotas. The server counts
-// only records against that limit, so we lower it when Raft logs or other files use up the disk. Call setAccountLimit again after
-// reloading the server's options, which resets the limit.
+// setAccountLimit keeps the JetStream account's storage limit in line with the free disk space. Clients use that limit to reject events
+// and compute quotas. JetStream counts only messages, so it would not notice Raft logs or other files filling the disk. Reloading the
+// server's options resets the limit, so call this again afterwards.
 func setAccountLimit(s *server.Server, members int) error {
 	config := s.JetStreamConfig()
 	if config == nil {

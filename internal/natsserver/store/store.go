@@ -198,7 +198,7 @@ func (c *Config) options() (*server.Options, error) {
 	}
 	peers := c.Peers
 	if len(peers) <= 1 {
-		// A clustered server needs a route, so give the server a route to itself. No other host needs to reach that port.
+		// NATS cluster mode needs at least one route, so a single server lists itself. No other host connects, so loopback is enough.
 		if o.Cluster.Host == anywhere {
 			o.Cluster.Host = "127.0.0.1"
 		}

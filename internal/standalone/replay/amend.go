@@ -123,7 +123,8 @@ func (a *amender) enter() error {
 	return nil
 }
 
-// missing returns the addresses that the replay must not call, sorted. It covers only the subscriptions that the predicate accepts.
+// missing returns the sorted addresses that have no local replacement, and so must not be called. The argument selects the subscriptions
+// to include.
 func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	for subscription, address := range r.remote {
 		if of(subscription) {

@@ -99,7 +99,7 @@ func why(status int, reason string) string {
 	return "gave no answer: " + terminal.Text(reason)
 }
 
-// maxMissing is how many steps the report may list as still ahead of the event but without a local address.
+// maxMissing limits the report's list of other steps that have no address on this machine.
 const maxMissing = 10
 
 // printHeld prints which steps were not called, and what the user can do about each.

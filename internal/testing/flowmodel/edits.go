@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// This file makes random changes to running flows. A change only adds, removes or moves an "extra" (a pass-through step), or
-// gives a step a new address, so the flow's expected result stays the same. Misrouting is still detected: skipping or repeating a
-// regular step changes the event's data, and an extra that was always present must be called.
+// This file edits running flows at random, in ways that leave their results unchanged. An edit adds, removes or moves a pass-through step
+// (an "extra"), or changes a step's address. Misrouted events are still caught: a skipped or repeated regular step shows in the event's
+// data, and an extra that is in every version must be called.
 
 // extra is a step of a Sequence that passes its data through unchanged.
 type extra struct {
@@ -66,8 +66,8 @@ func (t *tree) edit(r *rand.Rand) {
 		}
 	}
 	switch how, i := r.IntN(7), r.IntN(len(n.positions)); {
-	// Give the step a new address, but only in a root flow that deduplicates. In other flows a repeated event starts over, and
-	// would get new idempotency keys.
+	// Change a step's address. This is safe only in a top-level flow that deduplicates: elsewhere, an event that is posted twice runs
+	// again, and the second run would get different idempotency keys.
 	case how == 0 && n == t.root && t.deduplicate && (n.positions[i].extra != nil || n.positions[i].part.kind == step):
 		n.positions[i].address++
 	case how < 3 || len(extras) == 0:
@@ -121,15 +121,15 @@ func (h *History) serveExtra(w http.ResponseWriter, x *extra, c *call, data, lin
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// letGoOn posts an empty body to link, the callback URL of a step that answers late, so that the event continues unchanged. This
-// must work even if the step was removed from the flow.
+// letGoOn lets a waiting event continue unchanged, by posting an empty answer to the step's callback URL. This must work even if the step
+// was removed from the flow.
 func (h *History) letGoOn(link string, e effect) {
 	h.Sleep(int(dice("late", e.step, e.order) % 30))
 	status, text := h.insist(http.MethodPost, link, func(http.Header) []byte { return nil })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// Tolerate 410 Gone if the order was cancelled or the step was removed. After a crash, an event no longer waits for the answer of a
-	// removed step.
+	// 410 Gone is fine if the event no longer waits for this answer: its order was cancelled, or its step was removed and then a crash
+	// ended the wait.
 	if status != http.StatusAccepted && status != http.StatusOK && !(status == http.StatusGone && (h.orders[e.order].cancelled || !h.tree.extras[e.step].lasting)) {
 		h.fault("the link of %v answers %d, %q", e, status, text)
 	}

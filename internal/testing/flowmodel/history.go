@@ -280,7 +280,8 @@ func (h *History) awaitQuiet() (letters []Stay, _ error) {
 	return letters, nil
 }
 
-// longestPause returns the maximum poll interval in ticks. It is longer in simulated time, where only the polls cost real time.
+// longestPause returns the maximum poll interval in ticks. With a simulated clock, waiting is free but polling is not, so the interval is
+// longer.
 func (h *History) longestPause() int {
 	if h.Simulated {
 		return 1024
@@ -336,8 +337,8 @@ func (h *History) compare(orders []*order) error {
 	maps.Copy(all, h.effects)
 	for e := range all {
 		if h.tree.extras[e.step] != nil && h.effects[e] == 1 {
-			// Allow one call of a pass-through step, because the model cannot know whether the event's flow version included that
-			// step.
+			// This pass-through step exists in only some versions of the flow. The model cannot know which version the event followed, so
+			// one call is allowed.
 			continue
 		}
 		if got, o := h.effects[e], h.orders[e.order]; got > want[e] || got < want[e] && !o.cancelled {

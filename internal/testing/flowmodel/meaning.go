@@ -20,7 +20,7 @@ const (
 // conductOf derives a step's behaviour only from its name and the order's name, so that the steps and the interpreter agree.
 func (h *History) conductOf(n *node, order string) conduct {
 	switch d := dice(n.name, order) % 16; {
-	// Never let a step end without a reply if a Broker joins the replies, because that join would wait for a day.
+	// If a Broker joins the replies, every step must reply. A missing reply would make the join wait for a day.
 	case d == 0 && !n.late && !(h.tree.root.kind == broker && h.tree.root.reply):
 		return ends
 	case d == 1:

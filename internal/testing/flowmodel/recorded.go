@@ -34,8 +34,8 @@ func (h *History) judgeRecords(orders []*order) (err error) {
 	}
 }
 
-// judgeRuns checks the recorded runs of the orders that share an ID. The last argument lists the orders' runs that the System
-// still stores.
+// judgeRuns checks the run history of test events (orders) that share an ID. The argument left lists their runs that are still stored in
+// the system under test.
 func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) error {
 	var faults []error
 	fault := func(format string, args ...any) {
@@ -79,7 +79,7 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 			}
 		}
 	}
-	// Allow extra runs if dead letters are expected, because a branch that misses its join is recorded as a run of its own.
+	// A branch that finishes too late for its join is recorded as a separate run. So allow extra runs when dead letters are expected.
 	if roots < len(orders) || roots > posts && !letters {
 		fault("has %d runs, want %d to %d", roots, len(orders), posts)
 	}

@@ -61,7 +61,7 @@ type descriptor struct {
 	oSync  bool
 }
 
-// call is a system call in progress. For a sync, it holds the state from when the sync began, since only that state is persisted.
+// call is a system call in progress. A sync persists only what was written before it began, so the call remembers that state.
 type call struct {
 	name    string
 	args    []string

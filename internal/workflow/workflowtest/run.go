@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// flowCallTimeout is how long a call to another flow stays in flight. After that, the task waits for a late answer instead.
+// flowCallTimeout is how long a call to another flow waits for a direct response. After that, the task waits for a callback instead.
 const flowCallTimeout = time.Second
 
 // run is the run under test, or a nested run that it started.
@@ -31,7 +31,7 @@ type run struct {
 	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
 	inFlight map[*workflow.Effect]bool
-	// These are the run's waits, and the answers and events that have arrived. As in a real dispatcher, both lists are processed
+	// listens is what the run waits for, and mail is the answers and events that have arrived. As in a real dispatcher, they are processed
 	// only while the run has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail

@@ -49,8 +49,8 @@ type world struct {
 
 type appointment struct {
 	at time.Time
-	// outside marks the arrival of an event or late answer. Arrivals run after everything else that is scheduled for the same simulated
-	// time, so that a task starting at that time does not miss them.
+	// outside is true for the arrival of an event or late answer. Among things scheduled for the same instant, arrivals go last, so that a
+	// task that starts waiting then does not miss them.
 	outside bool
 	do      func()
 }

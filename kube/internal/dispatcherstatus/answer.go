@@ -32,8 +32,8 @@ type Answer struct {
 	// Epoch is the version of the replica's routing table, or 0 if it has none yet. Observed is the oldest version still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf maps each requested channel to the oldest routing table version in use by in-flight work that may still reach that
-	// channel. Older releases omit this field.
+	// ObservedOf is like Observed for each requested channel: it counts only the work in flight that may still reach that channel. Older
+	// releases omit it.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
 	// Channels holds the requested channels that are in the current table.
 	Channels map[string]Channel `json:"channels"`
@@ -43,8 +43,8 @@ type Answer struct {
 	Storing []string `json:"storing,omitempty"`
 	// Partitions is true if the replica supports partitioned logs. Older releases omit it.
 	Partitions bool `json:"partitions,omitempty"`
-	// EarlySteps is true if the replica can cope with another replica starting an event's steps before the event is stored. Older
-	// releases omit this field.
+	// EarlySteps is true if this replica supports early steps: other replicas may start an event's steps before the event is stored. Older
+	// releases omit it.
 	EarlySteps bool `json:"earlySteps,omitempty"`
 	// Workflows is true if the replica can run workflows. Older releases omit it.
 	Workflows bool `json:"workflows,omitempty"`
@@ -59,7 +59,8 @@ type Answer struct {
 	Circles map[string][]string `json:"circles,omitempty"`
 	// LimitsNotKept has a warning for each step whose per-pod limit has no effect, keyed by channel.
 	LimitsNotKept map[string][]string `json:"limitsNotKept,omitempty"`
-	// Secrets maps each requested Secret to instructions for granting it, or to "" if it is granted. Unknown ones are omitted.
+	// Secrets says whether the workflow may read each requested Secret: "" if so, or else instructions for granting access. A Secret is
+	// omitted if the replica cannot tell.
 	Secrets map[string]string `json:"secrets,omitempty"`
 	// Load is set if the call requested it. Older releases omit it.
 	Load *Load `json:"load,omitempty"`
@@ -108,8 +109,8 @@ type Channel struct {
 	Subscriptions map[string]Subscription `json:"subscriptions"`
 	// Shared is true if the replica keeps payloads after delivery, as another consumer group may need them. See channel.Channel.
 	Shared bool `json:"shared,omitempty"`
-	// Place names the backends that the channel's log is on. Joined is true once the replica receives from all of them, and has
-	// finished every publish that used an earlier Place.
+	// Place names the backends that store the channel's log. Joined is true once the replica has fully switched to them: it receives from
+	// all of them, and has finished the publishes that began before the switch.
 	Place  Place `json:"place,omitzero"`
 	Joined bool  `json:"joined,omitempty"`
 }
@@ -135,9 +136,8 @@ func (a *Answer) Knows(channel, uid string) bool {
 	return ok && c.UID == uid
 }
 
-// Has returns "" if the subscription is active on the replica, and otherwise the reason why not. Active means two things. The
-// replica delivers to the given generation or a later one. And none of its events in flight can still reach the channel through
-// an older routing table with different subscriptions.
+// Has returns "" if the subscription is active on the replica, or else the reason why not. The replica must know the given generation or a
+// later one. It must also have finished the events in flight that could still see the channel's old subscriptions.
 func (a *Answer) Has(channel, uid, subscription string, generation int64) (why string) {
 	c, ok := a.Channels[channel]
 	switch s, has := c.Subscriptions[subscription]; {
@@ -173,7 +173,8 @@ func (a *Answer) Without(channel, uid, subscription string) bool {
 	return a.observed(channel) >= c.Changed
 }
 
-// Shares reports whether the replica keeps the channel's payloads after delivery, so that another consumer group can be added.
+// Shares reports whether the replica has stopped deleting the channel's payloads right after delivery. Only then may another consumer
+// group be added.
 func (a *Answer) Shares(channel, uid string) bool {
 	c, ok := a.Channels[channel]
 	return !ok || c.UID != uid || c.Shared

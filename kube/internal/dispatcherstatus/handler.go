@@ -41,11 +41,13 @@ type Resources interface {
 type Handler struct {
 	// Resources may be nil; set it before the first call.
 	Resources Resources
-	// Former, if not nil, supplies Answer.NotBesideFormer. Set it before using the Handler.
+	// Former, if not nil, returns why an older release cannot run next to this replica (Answer.NotBesideFormer). Set it before using the
+	// Handler.
 	Former func() string
 	// Load, if not nil, supplies Answer.Load. Its argument says whether to include the backlog. Set it before using the Handler.
 	Load func(waiting bool) *Load
-	// Circles and LimitsNotKept, if not nil, supply the Answer fields of those names. Set them before using the Handler.
+	// Circles reports cycles of Triggers, and LimitsNotKept reports per-pod limits that have no effect; see Answer. Both are optional. Set
+	// them before using the Handler.
 	Circles, LimitsNotKept func() map[string][]string
 	// Grants, if not nil, supplies Answer.Secrets. Set it before using the Handler.
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
@@ -105,7 +107,7 @@ func (r *Handler) Answer(c *Call) *Answer {
 		}
 	}
 	r.mu.Unlock()
-	// Read the epochs (routing table versions) after the channels, so that they are at least as new as the channel data.
+	// Read the routing table versions (epochs) last, so that they are never older than the channels read above.
 	a := &Answer{
 		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true, TaskLabels: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),

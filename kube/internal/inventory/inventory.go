@@ -34,7 +34,7 @@ type Entry struct {
 	// Name is the subscription's name, or "" if the group was only discovered in a backend.
 	Name  string         `json:"name,omitempty"`
 	Place v1alpha1.Place `json:"place"`
-	// Removed is true if no restored subscription is expected to take over this consumer group.
+	// Removed is true if a restore from backup should not expect a subscription to reclaim this consumer group.
 	Removed bool `json:"removed,omitempty"`
 	// Paused is the value of the channel's annotation that pauses subscriptions.
 	Paused string `json:"paused,omitempty"`

@@ -15,11 +15,12 @@ const Annotation = "sidestep.dev/stands-in-for"
 // MaxSteps is how many steps a sidecar can call.
 const MaxSteps = 64
 
-// Step is a Knative Service in the stand-in's namespace. The stand-in runs a copy of its Revision on Port.
+// Step is one of the Knative Services that a stand-in replaces. Both are in the same namespace. The stand-in's pod runs a copy of the
+// Service's Revision, on Port.
 type Step struct {
 	Service, Revision string
-	// Route is the UID of the Service's Route. It reveals that the Service was deleted and recreated, which Revision cannot, because a
-	// recreated Service reuses its revision names.
+	// Route is the UID of the Service's Route. We use it to notice that the Service was deleted and recreated, since the revision names
+	// would stay the same.
 	Route string
 	Port  uint16
 }
@@ -41,8 +42,8 @@ func Parse(text string) (all []Step, _ error) {
 	return all, nil
 }
 
-// PodUID returns the ID that a request must carry for a stand-in's sidecar to accept it. The ID includes a hash of the annotation, because
-// dispatchers see a new annotation before the new pods run. Pods that still run the old steps then refuse the requests.
+// PodUID returns the ID that the sidecar of a stand-in expects in each request. It includes a hash of the step list (annotation), because
+// dispatchers see a new list before the new pods run. The hash makes old pods refuse requests that are meant for the new steps.
 func PodUID(namespace, name, annotation string) string {
 	return fmt.Sprintf("%s/%s/%.8x", namespace, name, sha256.Sum256([]byte(annotation)))
 }

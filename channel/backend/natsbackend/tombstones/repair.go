@@ -111,8 +111,8 @@ const (
 	deleted                    // the message was really deleted
 )
 
-// suspectsIn returns the messages that may have been marked as deleted by mistake. Their tombstones have no timestamp, whereas
-// the tombstone of a real deletion carries the message's timestamp.
+// suspectsIn returns the messages that the server may have marked as deleted by mistake. A mistaken tombstone can be recognized by its
+// missing timestamp.
 func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	suspects := make(map[uint64]verdict)
 	err := each(blocks, func(e entry) {
@@ -123,7 +123,8 @@ func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	return suspects, err
 }
 
-// acquit scans the blocks to determine whether each suspect message is absent, stored or really deleted.
+// acquit checks each message that has a suspicious tombstone, and records in the map whether it is absent, still stored, or really
+// deleted.
 func acquit(blocks []block, suspects map[uint64]verdict) error {
 	return each(blocks, func(e entry) {
 		v := suspects[e.sequence]

@@ -195,8 +195,8 @@ type sharing struct {
 	at   time.Time
 }
 
-// Share stores a text that many chains refer to, unless it was stored recently. Call it just before the chain's first Append. The
-// text is kept as long as the chain. name must uniquely identify the text.
+// Share stores one copy of a text that many runs need, identified by a unique name. Call it just before c's first Append; the text then
+// lasts as long as c's entries.
 func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key, error) {
 	s := &c.Log.sharing
 	s.turn <- struct{}{}
@@ -204,7 +204,8 @@ func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key
 	if s.name == name && time.Since(s.at) < gap/2 {
 		return s.key, nil
 	}
-	// Include the record size in the key, because a different size splits the text into different entries.
+	// The text is split into entries according to maxRecordBytes. Include that limit in the key, so that differently split copies do not
+	// mix.
 	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes))
 	if err := c.sharedChain(key).Append(ctx, text()); err != nil {
 		return key, err

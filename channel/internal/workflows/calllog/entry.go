@@ -28,8 +28,8 @@ type flags byte
 
 const (
 	isMarker flags = 1 << iota
-	// isCopy marks an entry that Trim copied to the end of the log. It keeps its place in its chain, even if a competing entry
-	// now comes earlier in the log.
+	// isCopy marks an entry that Trim copied to the end of the log. The earlier of two competing entries normally wins, but a copy has
+	// already won.
 	isCopy
 	// isShared marks an entry of a text stored by Chain.Share. Such entries belong to no run, so finishing a run does not remove them.
 	isShared
@@ -43,8 +43,8 @@ type entry struct {
 	flags flags
 	Activation
 	at int64
-	// due is set only in an entry that ends an activation. That entry is kept until the workflow has acked all records that were
-	// due by this time.
+	// due is set only in an end marker, and decides how long the marker is kept: until the workflow has acked all records that were due by
+	// that time.
 	due int64
 
 	id, after uint64 // after is the predecessor's id, or 0 for the first entry

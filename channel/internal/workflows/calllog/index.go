@@ -22,7 +22,8 @@ type run struct {
 	shared      bool
 }
 
-// slot is a position in a chain, identified by activation number and predecessor ID. If several entries claim a slot, only one gets it.
+// slot is a position in a run's chain of log entries: the position after a given entry, in a given activation. Two processes may write an
+// entry for the same slot, and only one wins.
 type slot struct {
 	number uint32
 	after  uint64

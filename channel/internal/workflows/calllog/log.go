@@ -14,8 +14,8 @@ import (
 const (
 	// Linger is the minimum time that an activation's end marker is kept, so that slow readers and redelivered runs still find it.
 	Linger = time.Minute
-	// gap is how long a process may go without reading the log and still see every end marker. It is half of Linger, to allow for
-	// clock skew.
+	// gap is the longest safe pause between reads of the log, as end markers are trimmed after Linger. The other half allows for clock
+	// skew.
 	gap = Linger / 2
 	// recordBytes bounds a record, so that a large result holds up other runs only briefly.
 	recordBytes = 512 << 10
@@ -161,8 +161,8 @@ func (l *Log) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// isInStep sets lastRead, and reports whether the index is still reliable. If the log went unread for too long (const gap),
-// isInStep clears the index and returns false.
+// isInStep records a read of the log. If the previous read is so old that records may have been missed, it clears the index and returns
+// false.
 func (l *Log) isInStep() bool {
 	was := l.lastRead
 	l.lastRead = time.Now()
@@ -175,8 +175,8 @@ func (l *Log) isInStep() bool {
 	return false
 }
 
-// MayHaveMissed reports whether this process may have missed that a run finished elsewhere. That happens if the process was frozen or
-// disconnected until the run's end marker expired. "since" is the earliest time at which the caller's work could have started.
+// MayHaveMissed reports whether another process may have finished a run without this process noticing. That is possible after a long
+// freeze or disconnection, because the log's end markers expire. Pass the earliest time at which the caller's work could have started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

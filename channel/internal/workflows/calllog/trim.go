@@ -19,13 +19,13 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// A log with more than maxIdleMarks end markers does not count as idle, because the first run after a pause must reread them all.
+	// maxIdleMarks is the most end markers with which a log may be left unread, since the next run must then reread them all.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
-	// Remember is how long the end marker is kept for a run with several activations. A process that freezes while storing the
-	// run will store a stale copy when it resumes, so the marker must outlast such a freeze.
+	// Remember is how long we remember that a run has ended, if it was stored and resumed along the way. A frozen process may thaw and
+	// store a stale copy of such a run. The end marker stops that copy, so it must outlast the freeze.
 	Remember = time.Hour
 	// maxMarks limits the end markers in one log. Above it, markers are dropped after Linger even if they would normally be kept
 	// longer.
@@ -37,14 +37,15 @@ const (
 // trimming is the state kept between calls to Trim. Only Trim's caller may access it.
 type trimming struct {
 	last, running time.Time // when Trim last read the log, and since when it has been running regularly
-	// front is the last record seen by the previous Trim. Trimming stops there, because most later records are still in use.
+	// front is where the log ended at the previous Trim. The next Trim goes no further, because most records newer than that are still in
+	// use.
 	front   backend.Position
 	marks   int  // number of markers at the start of the last Trim
 	crowded bool // the namespace has more than its share of sharedMarks
 }
 
-// ShareMarks enforces the process-wide limit sharedMarks. It flags the logs of namespaces that exceed their share, so that the
-// next Trim drops their markers early. It must not run during a Trim.
+// ShareMarks keeps the end markers of all call logs within the limit sharedMarks. If a namespace has more than its share, the next Trim of
+// its logs drops markers early. ShareMarks must not run during a Trim.
 func ShareMarks(logs []*Log) {
 	var marks budget.Usage
 	for _, l := range logs {
@@ -56,7 +57,8 @@ func ShareMarks(logs []*Log) {
 }
 
 // Trim acks the call log records that are no longer needed. Call it only while this process consumes the workflow's events. After a pause
-// or outage, Trim expires nothing for the duration Linger, so that redelivered runs still find their end markers.
+// or outage, redelivered runs need the log to learn that they have already ended. So Trim then waits for Linger before it expires
+// anything.
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
 	var idle, expires bool

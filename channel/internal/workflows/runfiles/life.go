@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The sweeper keeps an expired payload while any record stored before the expiry is still unacked. So a file lives as long as its
-// run, provided that the file is renewed each time the run is stored, just like an event's payload.
+// A run's files are kept alive in the same way as an event's payload. The sweeper spares an expired payload as long as a record from
+// before the expiry is unacked. So it is enough to renew the files each time the run is stored.
 
 // Renew extends the life of files that expire soon, and re-signs all files with the current key. It returns the run with its next
 // renewal time set. After an error it still returns the run, with the renewal due immediately.
@@ -45,7 +45,7 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 	return run.With(event.Attribute{Name: payload.RenewAttribute, Value: strconv.FormatInt(time.Now().Add(left/2).Unix(), 10)}), payload.Error(err)
 }
 
-// WithoutFiles returns a copy of a stored run whose files Renewer and Discarder ignore.
+// WithoutFiles returns a copy of a stored run, marked so that its files are not renewed or deleted.
 func WithoutFiles(run *event.Event) *event.Event { return run.Drop(payload.RenewAttribute) }
 
 // Owned returns the payloads that only this run uses, keyed by object name. Several files may share one object.
@@ -67,8 +67,8 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 // maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
-// ForHistory lists the files that may be erased together with a finished run, and counts the rest. Unlike Owned, it includes files with
-// signed URLs. It leaves out the run's output (passedOn, which may be nil), because another flow may still need it.
+// ForHistory lists the files that may be deleted when a finished run is erased, and counts the others. The list includes files for which
+// signed URLs were issued. It excludes the run's output ("passedOn", or nil), which another flow may still need.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {

@@ -14,8 +14,8 @@ import (
 const (
 	// One process may reserve 1/freeShare of the store's free space.
 	freeShare = 3
-	// aloneAfter is the idle time after which a namespace may start one run even if the store seems too full. By then the files
-	// of earlier runs have been deleted, and the run may need less space than estimated.
+	// aloneAfter keeps a namespace from waiting forever for space. After being idle this long, it may start one run even if the store
+	// seems too full. Earlier runs' files are deleted by then, and the run may need less space than estimated.
 	aloneAfter = time.Minute
 	// A run that is expected to store fewer than smallNeed bytes starts without a reservation.
 	smallNeed = 1 << 20

@@ -27,8 +27,8 @@ type Store struct {
 	Claims  *payload.Claims // nil if there is no payload store
 	Channel *flow.Channel
 	Memory  Memory // needed only to create files
-	// WaitsForQuota makes Put fail with event.ErrPayloadFull once the namespace uses inputQuotas times its quota. It is set for
-	// the input of a new run, which can wait and retry.
+	// WaitsForQuota is set when storing a new run's input, since such a run can wait for space and retry. Put then fails with
+	// event.ErrPayloadFull if the namespace is far over its quota: see inputQuotas.
 	WaitsForQuota bool
 }
 
@@ -50,8 +50,8 @@ func (s Store) Usable() error {
 // namespace would stay full. The limit keeps a loop from filling the store.
 const filesBeyondQuota = 16
 
-// A namespace may use inputQuotas times its quota when it stores inputs as files. Without that headroom, queued compressed inputs
-// could fill the quota, and leave no space to decompress any of them.
+// inputQuotas is the factor by which a namespace may exceed its quota to store a run's input as a file. Compressed inputs that are still
+// queued can fill the quota, and without this headroom none of them could be decompressed.
 const inputQuotas = 2
 
 // Admit returns a *workflow.Error if a run that has the given number of files may not create another.
@@ -160,7 +160,7 @@ func (s Store) put(ctx context.Context, e *event.Event) (*workflow.File, error) 
 		return nil, err
 	}
 	if n := len(e.Data); s.WaitsForQuota && n > 4 && gunzip.Is(e.ContentEncoding()) {
-		// Check the quota against the size in the gzip trailer, so that an input that does not fit is not decompressed at each retry.
+		// Gzip data ends with its decompressed size. Check the quota with that, to avoid decompressing in vain on each retry.
 		size := int64(binary.LittleEndian.Uint32(e.Data[n-4:]))
 		err := s.Claims.Admit(s.Channel.Namespace, size)
 		if full, is := errors.AsType[*claimcheck.QuotaError](err); is && size <= full.Quota && (full.Used+size)/inputQuotas > full.Quota {
@@ -188,8 +188,8 @@ func (s Store) fileOf(p event.Payload, contentType string) (*workflow.File, erro
 	return f, s.setClaim(f, claim)
 }
 
-// setClaim stores the signed claim in f, along with the channel that owns it. The channel cannot be inferred later, because a removed
-// workflow's runs move to a different channel.
+// setClaim stores in f a signed reference to its data, plus the channel that owns the data. The owner is not always the run's current
+// channel, because runs move when their workflow is removed.
 func (s Store) setClaim(f *workflow.File, claim claimcheck.Claim) error {
 	header, err := s.Claims.Room().Header(claim)
 	if err == nil {
@@ -233,7 +233,8 @@ func (s Store) Is(f *workflow.File, p event.Payload) bool {
 	return err == nil && claim.Object == payload.Object(p)
 }
 
-// SignedURL returns a URL under base, or under our own address if base is "". If the URL outlives the run, KeepLinked keeps the data available.
+// SignedURL returns a download URL for f, and its expiry. An empty base means our own address. For a URL that outlives the run, the file
+// must be kept with KeepLinked.
 func (s Store) SignedURL(base string, f *workflow.File, from time.Time, life time.Duration) (url string, until time.Time, _ error) {
 	claim, err := s.claimOf(f)
 	switch {

@@ -44,9 +44,8 @@ func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error)
 	return true, nil, nil
 }
 
-// drop discards the cached token after the broker has rejected the given login message, and reports whether to retry with a new token. A
-// retry helps if the token came from the cache, as it may have expired or been revoked. If the token was newly issued, the broker would
-// reject another new token too.
+// drop discards the cached token after a rejected login, and reports whether a new token is worth trying. It is if the rejected token was
+// an old one, which may have expired or been revoked.
 func (m *bearer) drop(shown []byte) bool {
 	if m == nil || m.login.TokenURL == "" {
 		return false

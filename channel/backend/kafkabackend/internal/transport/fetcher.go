@@ -40,13 +40,13 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is how many partition readers the first fetch loop (lane 0) may have before it is reserved for idle readers. A busy
-	// reader makes the long poll return often, and the broker scans all of a poll's partitions for every response.
+	// idleLaneLimit is the number of partitions above which the first fetch loop serves only idle ones. Kafka scans all partitions of a
+	// long poll for every response, so one busy partition would make a large poll expensive.
 	idleLaneLimit = 128
 )
 
-// PartitionReader receives the records of one partition from a Fetcher. Take is called with each fetch result and the offset that
-// was requested. It may be called twice for the same offset. Fetcher.Set sets the next offset to fetch.
+// PartitionReader receives one partition's records from a Fetcher. The Fetcher calls Take with each result and the requested offset,
+// possibly twice for the same offset. Call Fetcher.Set to choose the next offset.
 type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
@@ -122,7 +122,7 @@ func (f *Fetcher) enqueue(u *PartitionReader) {
 	f.wakeOne(0)
 }
 
-// wakeOne wakes the first free lane in f.lanes[from:], so that it polls for the readers in f.ready.
+// wakeOne wakes one idle fetch loop to serve the waiting readers. It skips the loops before the given index.
 func (f *Fetcher) wakeOne(from int) {
 	for _, l := range f.lanes[min(from, len(f.lanes)):] {
 		if !l.busy {
@@ -166,8 +166,8 @@ func (l *lane) work() {
 	}
 }
 
-// nextPoll chooses the partitions of the lane's next fetch. It keeps the lane's own readers, adds the readers queued in f.ready,
-// and takes over idle readers from higher lanes. If there is nothing to fetch, it marks the lane as free and returns nil.
+// nextPoll chooses the partitions for this fetch loop's next request: its current ones, those waiting for a loop, and idle ones from
+// higher-numbered loops. If there are none, it marks the loop as free and returns nil.
 func (l *lane) nextPoll() []fetchTarget {
 	f := l.f
 	f.mu.Lock()
@@ -332,7 +332,7 @@ type unitResult struct {
 	offset  int64
 }
 
-// finishPoll marks the lane's poll as finished, and matches each fetched partition with the readers that still want it.
+// finishPoll ends a fetch request. It pairs each partition's result with the readers that are still waiting at the fetched offset.
 func (l *lane) finishPoll(parts []Fetched) []unitResult {
 	f := l.f
 	f.mu.Lock()

@@ -9,8 +9,8 @@ type Goroutines struct {
 	wg     sync.WaitGroup
 }
 
-// Go runs the given function in a goroutine that Close waits for. If Close was already called, the function runs anyway, but untracked:
-// somebody may be waiting for its result, and must learn that the backend is closed.
+// Go runs a function in a goroutine that Close waits for. After Close, Go still starts the function, so that code waiting for its result
+// does not hang.
 func (c *Goroutines) Go(do func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -124,7 +124,7 @@ func (l *link) open(ctx context.Context, d *dialer, address string) error {
 	return nil
 }
 
-// hungUp reports whether the other side closed the connection, as a server that expects TLS does.
+// hungUp reports whether the server closed the connection. A TLS-only server does that when we speak plain text.
 func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

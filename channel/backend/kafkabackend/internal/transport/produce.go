@@ -185,7 +185,7 @@ func (p *producer) encode(l *produceRequest) {
 	}
 }
 
-// take locks the record for encoding. It returns false if the caller has stopped waiting.
+// take locks the record so that the producer can encode it. It returns false, without the lock, if the publisher has given up.
 func (w *pendingWrite) take() bool {
 	w.mu.Lock()
 	if w.gone {

@@ -25,8 +25,8 @@ var rawRequests = map[int16]bool{
 
 var ErrNoSuchRequest = errors.New("the broker does not know this request")
 
-// rawRequest sends a request whose body the caller has encoded. It returns the response body, which is valid until the next call.
-// flexible is the first version of this request whose header has tagged fields (KIP-482).
+// rawRequest sends an already encoded request. The returned response body is valid until the next call. The argument "flexible" is the
+// first API version whose header has tagged fields (KIP-482).
 func (l *link) rawRequest(ctx context.Context, api, maxVersion, flexible int16, body []byte) ([]byte, error) {
 	version, ok := l.rawVersions[api]
 	if !ok {

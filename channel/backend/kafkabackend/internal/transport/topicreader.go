@@ -25,8 +25,8 @@ type TopicReader struct {
 	Skipped func(to int64)
 	// Missing is called while the topic does not exist.
 	Missing func()
-	// Replaced is called when the topic was deleted and recreated, and Truncated when it has lost records that were already read.
-	// The reader then restarts at the first record.
+	// Replaced is called when the topic was deleted and recreated. Truncated is called when the topic lost records that we had read. After
+	// either, reading restarts at the first record.
 	Replaced, Truncated func()
 	log                 *slog.Logger
 
@@ -71,7 +71,8 @@ func (t *TopicReader) sync() error {
 	t.mu.Unlock()
 	end, err := t.c.Offsets(t.c.life, Latest, t.Partition)
 	if err == nil && id != (TopicID{}) {
-		// Fetch the topic's ID after its end offset. If the ID is unchanged, the offset cannot come from a recreated topic.
+		// Make sure that the end offset did not come from a recreated topic. Such a topic has a new ID, so check the ID after reading the
+		// offset.
 		var now TopicID
 		if now, err = t.c.topicID(t.c.life, t.Partition); err == nil && now != id {
 			err = errReplaced
@@ -173,7 +174,8 @@ func (t *TopicReader) Run() {
 	}
 }
 
-// read reads on one connection until it breaks. It returns nil if the connection's SASL session is about to expire.
+// read opens a connection and consumes the topic until an error occurs. It returns nil if it stopped only because the SASL session is
+// about to expire.
 func (t *TopicReader) read() error {
 	life := t.c.life
 	ctx, cancel := context.WithTimeout(life, t.c.timeout)
@@ -245,8 +247,8 @@ func (t *TopicReader) poll(l *link) error {
 	return nil
 }
 
-// restart moves the reader to the first record of the topic with the given id. It calls notify first, so that the owner can
-// discard its old state before the new ID becomes visible.
+// restart rewinds the reader to the start of the topic, and sets the topic's ID. It calls notify() first, so that state built from the old
+// records is discarded before anyone sees the new ID.
 func (t *TopicReader) restart(id TopicID, notify func()) {
 	notify()
 	t.mu.Lock()
@@ -276,8 +278,8 @@ func (t *TopicReader) outOfRange(ctx context.Context) error {
 	return err
 }
 
-// take applies the fetched records. Waiting goroutines are woken after each batch rather than each record. They then resume together, and
-// their next requests can share a batch.
+// take applies the fetched records. It wakes waiting goroutines only once per batch, so that they resume together and their next requests
+// can be batched too.
 func (t *TopicReader) take(records []byte) error {
 	next := t.Position()
 	r := ReadBatches(records)

@@ -8,7 +8,8 @@ type Isolation int8
 const (
 	// ReadUncommitted fetches all records, without reporting which were aborted.
 	ReadUncommitted Isolation = iota
-	// ReadCommitted stops at the first open transaction. The broker still sends aborted records, and lists their transactions.
+	// ReadCommitted fetches only up to the first open transaction. The response still includes aborted records, with a list of aborted
+	// transactions to filter them by.
 	ReadCommitted
 )
 

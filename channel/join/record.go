@@ -70,7 +70,7 @@ func BranchID(branch, branches int, o Outcome) ID {
 	return newID(branch, branches, string(o)) | onceBit
 }
 
-// EventID returns the ID of an event whose type has the given slot. slots is the number of types.
+// EventID identifies an event within a join that waits for "slots" event types. "slot" is the index of this event's type among them.
 func EventID(slot, slots int, source, id string) ID { return newID(slot, slots, source, id) }
 
 func newID(slot, slots int, texts ...string) ID {

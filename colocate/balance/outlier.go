@@ -102,7 +102,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	if h.ejected(now) || countEjected(all, now)+1 > mayEject(len(all.candidates), cfg.MaxShare) {
 		return
 	}
-	// Repeated ejections last longer. Take one off the count for each interval that the replica has stayed healthy since the last.
+	// Repeated ejections last longer. Forgive one earlier ejection for each interval that the replica has stayed healthy.
 	if last := time.Duration(h.until.Load()); h.times > 0 {
 		h.times = max(0, h.times-int((now-last)/cfg.Interval))
 	}

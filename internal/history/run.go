@@ -65,7 +65,7 @@ type Summary struct {
 	Progress Progress `json:"-"`
 }
 
-// Took returns the time from the run's start to its end, if history has both.
+// Took returns the time from the run's start to its end, if both were recorded.
 func (s *Summary) Took() (_ time.Duration, known bool) {
 	// History may lack the run's first entry, which is the one that sets Type. Runs that begin in a sidecar's pod never have a Type, so
 	// outside workflows any recorded call counts as the start.

@@ -215,8 +215,8 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	return false, w.save(ctx)
 }
 
-// isLate reports whether a deleted channel has run out of time to drain. A channel that was deleted because its flow was shortened never
-// does.
+// isLate reports whether a deleted channel has run out of time to drain. There is no time limit if the channel was deleted
+// because steps were removed from its flow.
 func (w *work) isLate(ctx context.Context) (bool, error) {
 	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
 		return isHeld(w.c), nil

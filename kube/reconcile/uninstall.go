@@ -184,8 +184,8 @@ func (u *Uninstall) keep(ctx context.Context) error {
 	return nil
 }
 
-// release lets an uninstall proceed, by removing our finalizer from all channels. It returns how many it released. If their CRD is not
-// being deleted, only the controller is going away: it then does nothing and returns alone=true.
+// release lets an uninstall proceed, by removing our finalizer from all channels. "left" counts the channels that still had the finalizer.
+// If only the controller is being deleted, and the CRD stays, release changes nothing and returns alone=true.
 func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err error) {
 	crd := &unstructured.Unstructured{}
 	crd.SetGroupVersionKind(schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"})

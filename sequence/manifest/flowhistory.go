@@ -15,7 +15,7 @@ import (
 
 var labelAttribute = regexp.MustCompile(`^[a-z0-9]{1,32}$`)
 
-// flowHistory reads the field history of a channel.
+// flowHistory reads a channel's "history" setting.
 func flowHistory(v value) sequence.History {
 	h := sequence.History{Keep: flow.DefaultHistory}
 	v.object(fields{

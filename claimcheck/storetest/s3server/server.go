@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -34,12 +35,11 @@ type Server struct {
 
 // build compiles the server, once per process.
 var build = sync.OnceValues(func() (string, error) {
-	// Ask the go command, because a program built with -trimpath does not know where its sources are.
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/sidestep-dev/sidestep").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the sources: %w", err)
+	_, here, _, ok := runtime.Caller(0)
+	if !ok {
+		return "", fmt.Errorf("where are the sources?")
 	}
-	source := filepath.Join(strings.TrimSpace(string(root)), "hack", "s3")
+	source := filepath.Join(filepath.Dir(here), "..", "..", "..", "hack", "s3")
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()

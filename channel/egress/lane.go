@@ -187,7 +187,7 @@ func (g *limiter) crowded(l *lane) bool {
 	return l.waiting.Len() > 0 || l.took > 2*l.usual
 }
 
-// lanes is a heap that decides which waiting URL path gets the next free slot: the one with the fewest requests in flight. Paths at their
+// lanes is a heap that decides which waiting URL path gets the next free slot: the path with the fewest requests in flight. Paths at their
 // own limit come last.
 type lanes []*lane
 

@@ -136,7 +136,7 @@ func (b *buffer) unwanted() bool {
 }
 
 // unread returns the part of the answer to store for the reader. That is the whole answer if its start is still in the buffer, or else
-// only what has not been read yet.
+// only the bytes that have not been read yet.
 func (b *buffer) unread(rest io.Reader) event.Incoming {
 	b.mu.Lock()
 	defer b.mu.Unlock()

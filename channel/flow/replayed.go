@@ -35,7 +35,7 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		// The flow was edited during this run, so an event stored at step 0 may not be the one that entered the flow. Replay it only if
+		// The flow was edited during this run, so an event stored at step 0 may not be the event that entered the flow. Replay it only if
 		// the run has no better candidate.
 		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]

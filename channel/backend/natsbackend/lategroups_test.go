@@ -306,3 +306,32 @@ func TestAConsumerThatCollidesWithItsPredecessorIsMadeAgain(t *testing.T) {
 		t.Error("no consumer was refused")
 	}
 }
+
+func TestSpareSubjects_LetSideLogsShareStreamChangesButNotPassAFence(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), LateGroups: true, Streams: 1})
+	log, lengths := makeLog(t, b, false, "g"), map[int]bool{}
+	for _, purpose := range numbered("retry-", 60) {
+		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: backend.SideLog(log, "g", purpose)})
+		wantError(t, "make a side log", err, nil)
+		lengths[len(subjectsTaken(t, b))] = true
+	}
+	if len(lengths) > 15 {
+		t.Errorf("60 side logs have changed their stream %d times", len(lengths))
+	}
+
+	b = connectTo(t, b.config)
+	_, err := b.SideLogs(ctxOf(t))
+	wantError(t, "list side logs", err, nil)
+	wantError(t, "make a side log after a restart", backend.EnsureSideLog(ctxOf(t), b, backend.SideLog(log, "g", "next")), nil)
+	if n := len(subjectsTaken(t, b)); n != 61+len(b.shards[0].spares) {
+		t.Errorf("the stream has %d subjects, want no spare ones of the former process", n)
+	}
+
+	_, err = b.DeleteIf(ctxOf(t), log, func([]string) (bool, error) {
+		late := backend.SideLog(log, "g", "late")
+		wantError(t, "make a side log behind a fence", backend.EnsureSideLog(ctxOf(t), b, late), backend.ErrSealed)
+		return false, b.Publish(ctxOf(t), late, &backend.Record{})
+	})
+	wantError(t, "publish behind a fence", err, backend.ErrSealed)
+}

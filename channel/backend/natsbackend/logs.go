@@ -99,10 +99,16 @@ func (b *Backend) addSubject(ctx context.Context, e entry) error {
 func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryReader) (e entry, made bool, err error) {
 	b.entries.enter()
 	defer b.entries.leave()
-	of, err := b.mainIncarnation(ctx, l.Name)
+	spare := b.config.Server != nil && backend.MainLog(l.Name) != l.Name
+	if spare {
+		b.config.Server.creating.RLock()
+		defer b.config.Server.creating.RUnlock()
+	}
+	main, err := b.mainEntry(ctx, l.Name)
 	if err != nil {
 		return e, false, err
 	}
+	of := main.Incarnation
 	if e, err = read(ctx, l.Name); err != nil || e.State != deleted {
 		if err == nil && e.Of != of { // this side log belongs to an earlier, deleted main log, so mark it for deletion
 			e, err = b.condemn(ctx, e)
@@ -116,6 +122,9 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 	}
 	e.Incarnation, e.Ordered, e.State, e.Of = newIncarnation(), l.Ordered, live, of
 	e.Unfenced, e.reused = "", e.revision != 0
+	if spare && main.State == live && !l.Quiet {
+		e.Incarnation = b.shards[b.names.shardOf(l.Name)].takeSpare()
+	}
 	e.complete(b.names)
 	if err := b.makeFirstGroups(ctx, e, l.Groups.All()); err != nil {
 		return e, false, err

@@ -89,7 +89,13 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 // refuseRecords removes the subjects of a log and its side logs, so that new publishes fail. It then waits for publishes in flight.
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
+	unlock := func() {}
+	if s := b.config.Server; s != nil { // wait for new side logs that have taken a spare subject before the fence
+		s.creating.Lock()
+		unlock = s.creating.Unlock
+	}
 	sides, err := b.sideLogsOf(ctx, e, "")
+	unlock()
 	if err != nil {
 		return err
 	}

@@ -65,6 +65,9 @@ type Server struct {
 	fresh  sync.Once
 	late   *lateLogs
 	acks   *ackFiles
+
+	// creating is read-locked while a side log is created, from checking its main log to writing its catalog entry. See spares.go.
+	creating sync.RWMutex
 }
 
 // StartServer starts a server and waits, without a timeout, until it has recovered all records in Dir. Call Close to stop it.

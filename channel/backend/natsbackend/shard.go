@@ -31,9 +31,11 @@ type shard struct {
 	b      *Backend
 	number int
 
-	mu    sync.Mutex
-	queue []*change
-	busy  bool
+	mu          sync.Mutex
+	queue       []*change
+	busy        bool
+	spares      []backend.Incarnation // see spares.go
+	wantsSpares bool
 
 	noted int64 // generation of the catalog in which this stream was last recorded; used only by shard.work
 
@@ -236,6 +238,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	}
 	next := map[string]bool{s.b.names.anchorSubject(s.number): true}
 	maps.Copy(next, was)
+	s.addSpares(next)
 	late := slices.DeleteFunc(slices.Clone(batch), func(c *change) bool { return !c.late || was[c.subject] })
 	if len(late) > 0 {
 		s.addOthers(ctx, next, slices.ContainsFunc(late, func(c *change) bool { return c.quiet }))

@@ -115,15 +115,13 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	return false, b.deleteLog(ctx, e.Name, e.Of)
 }
 
-// mainIncarnation returns the incarnation of a side log's main log, or "" if log is not a side log. It returns ErrNotFound if the
+// mainEntry returns the entry of a side log's main log, or the zero entry if log is not a side log. It returns ErrNotFound if the
 // main log does not exist.
-func (b *Backend) mainIncarnation(ctx context.Context, log string) (backend.Incarnation, error) {
-	main := backend.MainLog(log)
-	if main == log {
-		return "", nil
+func (b *Backend) mainEntry(ctx context.Context, log string) (entry, error) {
+	if main := backend.MainLog(log); main != log {
+		return b.catalog.fetch(ctx, main)
 	}
-	e, err := b.catalog.fetch(ctx, main)
-	return e.Incarnation, err
+	return entry{}, nil
 }
 
 // makeGroups creates any consumers that the log is still missing. It runs before every publish, because the server drops a record
@@ -151,8 +149,8 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 
 // stillWanted rechecks the main log of a newly created side log. If the main log was deleted, it marks the side log for deletion.
 func (b *Backend) stillWanted(ctx context.Context, e entry) (entry, error) {
-	of, err := b.mainIncarnation(ctx, e.Name)
-	if err == nil && of == e.Of {
+	main, err := b.mainEntry(ctx, e.Name)
+	if err == nil && main.Incarnation == e.Of {
 		return e, nil
 	}
 	if err != nil && !errors.Is(err, backend.ErrNotFound) {

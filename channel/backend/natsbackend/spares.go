@@ -1,0 +1,66 @@
+package natsbackend
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// Side logs are created one by one, and each new subject makes the server compare all subjects. To save that work on an embedded
+// server, a stream change also adds spare subjects, from which later side logs take their incarnations. External servers get no
+// spares. A side log with a spare accepts records at once, so it could bypass the fence of DeleteIf, and only an in-process lock
+// prevents that.
+//
+// It is harmless if a spare is missing from the stream, because EnsureLog and Publish add a missing subject.
+const (
+	sparePrefix = "0" // no other incarnation contains this digit
+	sparesFrom  = 8   // streams with fewer subjects are cheap to change
+)
+
+// takeSpare returns an incarnation for a new side log. The caller must hold Server.creating.
+func (s *shard) takeSpare() backend.Incarnation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.wantsSpares = len(s.spares) == 0; s.wantsSpares {
+		return newIncarnation()
+	}
+	i := s.spares[0]
+	s.spares = s.spares[1:]
+	return i
+}
+
+// addSpares adds 50% more subjects as spares, if a new side log has found no spare left.
+func (s *shard) addSpares(subjects map[string]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.wantsSpares || len(subjects) < sparesFrom {
+		return
+	}
+	s.wantsSpares = false
+	s.dropUnusedSpares(subjects)
+	for range len(subjects) / 2 {
+		i := sparePrefix + newIncarnation()[1:]
+		s.spares, subjects[s.b.names.logSubject(i)] = append(s.spares, i), true
+	}
+}
+
+// dropUnusedSpares removes the spares that earlier processes have left. It does nothing unless the side logs have been listed.
+func (s *shard) dropUnusedSpares(subjects map[string]bool) {
+	side := &s.b.side
+	select {
+	case side.turn <- struct{}{}:
+		defer side.unlock()
+	default:
+		return // do not wait: a listing may itself be waiting for a change to this stream
+	}
+	used := make(map[string]bool)
+	for _, e := range slices.AppendSeq(s.b.catalog.liveIn(s.number), maps.Values(side.all)) {
+		used[e.subject] = true
+	}
+	prefix := s.b.names.logSubject(sparePrefix)
+	maps.DeleteFunc(subjects, func(subject string, _ bool) bool {
+		return !side.read.IsZero() && strings.HasPrefix(subject, prefix) && !used[subject]
+	})
+}

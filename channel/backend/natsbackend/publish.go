@@ -51,6 +51,10 @@ func (b *Backend) MaxPayload() int64 { return int64(b.limits.MaxRecordBytes) + w
 // hits that limit, store removes the limit and retries.
 func (b *Backend) store(ctx context.Context, e entry, r *backend.Record) error {
 	defer b.shards[e.shard].touch()
+	if b.config.Replicas > 1 {
+		done := b.shards[e.shard].batches.await()
+		defer done()
+	}
 	err := b.publisher.publish(ctx, e, r)
 	if !errors.Is(err, errManyRecords) || b.config.MaxRecordsPerLog > 0 {
 		return err

@@ -47,7 +47,8 @@ type shard struct {
 
 	limitLogged atomic.Pointer[time.Time] // when we last logged that the stream has reached its consumer limit
 
-	trim trimState
+	trim    trimState
+	batches publishBatches
 }
 
 // change adds or removes one subject, raises the limit of consumers, or converts the stream to the wanted retention.

@@ -60,6 +60,8 @@ type member struct {
 	order    *order // nil unless the log is ordered
 	address  string // set by the first call to Address
 	err      error  // why the member ended; nil while it is open
+
+	delayedAcks []*holding // see settleInBatch
 }
 
 var (
@@ -272,7 +274,7 @@ func (m *member) Ack(d *backend.Delivery) error {
 	if m.held[h.meta.sequence] != h || h.acked {
 		return nil
 	}
-	m.settle(h)
+	m.settleInBatch(h)
 	m.ask()
 	return nil
 }

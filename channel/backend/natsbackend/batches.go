@@ -1,0 +1,80 @@
+package natsbackend
+
+import (
+	"sync"
+	"time"
+)
+
+// In a cluster, the messages that reach a leader together share one Raft entry, and so one write and sync on each replica. Under
+// load, publishes and acks are therefore sent in batches. A message that comes alone is sent at once.
+
+const (
+	// maxPublishDelay limits how long a batch waits for the previous batch, whose confirmation may never come.
+	maxPublishDelay = 25 * time.Millisecond
+	// maxAckDelay limits how long an ack waits for more acks. If the process dies meanwhile, the record is delivered again.
+	maxAckDelay = 10 * time.Millisecond
+	// Delayed acks keep their records in the subscriber's window, so they may fill only 1/delayedAckShare of it.
+	delayedAckShare = 8
+)
+
+// publishBatches holds a stream's publishes back while the previous batch is being replicated.
+type publishBatches struct {
+	mu        sync.Mutex
+	gathering chan struct{} // closed when the next batch may be sent; nil if no publish is waiting
+	confirmed chan struct{} // closed when the first publish of the latest batch has ended
+}
+
+// await blocks until the caller may publish. The caller must call done when its publish has ended.
+func (p *publishBatches) await() (done func()) {
+	p.mu.Lock()
+	if batch := p.gathering; batch != nil {
+		p.mu.Unlock()
+		<-batch
+		return func() {}
+	}
+	previous, batch, confirmed := p.confirmed, make(chan struct{}), make(chan struct{})
+	p.gathering, p.confirmed = batch, confirmed
+	p.mu.Unlock()
+	if previous != nil {
+		select {
+		case <-previous:
+		case <-time.After(maxPublishDelay):
+		}
+	}
+	p.mu.Lock()
+	p.gathering = nil
+	p.mu.Unlock()
+	close(batch)
+	return func() { close(confirmed) }
+}
+
+// settleInBatch is like settle, but waits briefly for the acks of the member's other records. Side logs and ordered logs are
+// acked at once, because their readers act on which records are left. m.mu must be held.
+func (m *member) settleInBatch(h *holding) {
+	if m.b.config.Replicas == 1 || m.entry.Of != "" || m.order != nil {
+		m.settle(h)
+		return
+	}
+	h.acked, m.delayedAcks = true, append(m.delayedAcks, h)
+	switch n := len(m.delayedAcks); {
+	case n >= min(len(m.held), m.window/delayedAckShare):
+		m.sendDelayedAcks()
+	case n == 1:
+		time.AfterFunc(maxAckDelay, func() {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.sendDelayedAcks()
+			m.ask()
+		})
+	}
+}
+
+// sendDelayedAcks ends the current batch of acks. m.mu must be held.
+func (m *member) sendDelayedAcks() {
+	for _, h := range m.delayedAcks {
+		if m.held[h.meta.sequence] == h { // otherwise the ack was already sent, for example by Close
+			m.settle(h)
+		}
+	}
+	m.delayedAcks = nil
+}

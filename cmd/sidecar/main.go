@@ -96,8 +96,8 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 	flags.SetOutput(stderr)
 	flags.Usage = func() {
 		fmt.Fprint(stderr, "Usage: sidecar --listen ADDRESS --allow PORT[,PORT] --trust-keys FILE[,FILE] [FLAGS]\n\n"+
-			"Runs chains of steps on the loopback address of the pod that it is in, as slips say that a\n"+
-			"trusted dispatcher has signed. SIGTERM drains. A second signal ends it at once.\n"+
+			"Runs chains of steps on the loopback address of the pod that it is in, if a trusted\n"+
+			"dispatcher has signed the list of steps. SIGTERM drains. A second signal ends it at once.\n"+
 			"\"sidecar --version\" says which one this is.\n\nFlags:\n")
 		flags.PrintDefaults()
 	}
@@ -107,7 +107,7 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 		o.Allow = append(o.Allow, ports...)
 		return err
 	})
-	flags.Func("step", "`NAME=PORT` of a step that may be called, also without a slip by the path /NAME; may be given several times", o.step)
+	flags.Func("step", "`NAME=PORT` of a step that may be called, also alone and unsigned by the path /NAME; may be given several times", o.step)
 	flags.Func("ready", "`PORT[/PATH]` of a step that must take a connection, or answer a GET, for the sidecar to be ready; may be given several times", o.ready)
 	flags.Func("trust-keys", "`FILES` of Ed25519 public keys in PEM; read again when they change", func(s string) error {
 		o.keys = strings.Split(s, ",")
@@ -125,7 +125,7 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 	flags.Int64Var(&o.ClaimBytes, "claim-bytes", sidecar.DefaultClaimBytes, "most `BYTES` in the folder for claims")
 	flags.Int64Var(&o.Memory, "memory", sidecar.DefaultMemory, "most `BYTES` of events in memory")
 	flags.StringVar(&o.Pod, "pod-uid", "", "`UID` of the pod (default one that is new with each start)")
-	flags.StringVar(&o.Namespace, "namespace", "", "`NAMESPACE` of the pod (default: slips of any will do)")
+	flags.StringVar(&o.Namespace, "namespace", "", "`NAMESPACE` of the pod (default: chains of any namespace are run)")
 	flags.DurationVar(&o.drain, "drain", 25*time.Second, "how long chains may take to end when told to stop")
 	level := flags.String("log-level", "info", "least `LEVEL` that is logged: debug, info, warn or error")
 	if err := flags.Parse(args); err != nil {

@@ -44,7 +44,7 @@ func (a *app) uiCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&listen, "listen", listen, "address of this machine to serve at; port 0 is any that is free")
-	c.Flags().BoolVar(&payloads, "show-payloads", false, "show what is in dead letters, not only what they are")
+	c.Flags().BoolVar(&payloads, "show-payloads", false, "show the data of dead letters and runs")
 	return c
 }
 

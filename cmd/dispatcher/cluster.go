@@ -100,6 +100,7 @@ func runCluster(ctx context.Context, p cli.Program, args []string) error {
 	c.Logger = logger
 	c.Dispatcher, c.ClusterDomain = network.GetServiceHostname(service, c.Namespace), network.GetClusterDomainName()
 	cli.LeaveHeadroom()
+	cli.CollectLessOften()
 	return serve.Run(ctx, c)
 }
 
@@ -108,6 +109,7 @@ func runStore(ctx context.Context, p cli.Program, args []string) error {
 	if err != nil {
 		return err
 	}
+	cli.CollectLessOften()
 	return store.Run(ctx, c)
 }
 

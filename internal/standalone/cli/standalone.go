@@ -29,6 +29,7 @@ func runStandalone(ctx context.Context, p Program, args []string) error {
 	}
 	c.Stdout = p.Stdout
 	LeaveHeadroom()
+	CollectLessOften()
 	err = inUse(standalone.Run(ctx, c), &c)
 	var problems manifest.Problems
 	if errors.As(err, &problems) {
@@ -57,7 +58,7 @@ func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 	flags.StringVar(&c.Listen, "listen", "127.0.0.1:8080", "`ADDRESS` that takes events; port 0 chooses a free one")
 	flags.StringVar(&c.Admin, "admin", "127.0.0.1:9090",
 		"`ADDRESS` of the page of flows, /healthz, /readyz, /metrics, /debug/hops, /debug/dead-letters and /debug/pprof")
-	flags.BoolVar(&c.ShowPayloads, "show-payloads", false, "show what is in dead letters on that page, not only what they are")
+	flags.BoolVar(&c.ShowPayloads, "show-payloads", false, "show the data of dead letters and runs on that page")
 	flags.StringVar(&c.Data, "data", "",
 		"`FOLDER` for what must outlive the process (default $XDG_STATE_HOME/sidestep or ~/.local/state/sidestep)")
 	flags.BoolVar(&c.DiscardRemoved, "discard-removed", false,

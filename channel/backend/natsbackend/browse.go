@@ -81,7 +81,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if i.NumAckPending == 0 {
 		settled = max(settled, i.Delivered.Stream)
 	}
-	return b.browse(ctx, &e, settled+1, after, func(d *backend.Delivery) bool {
+	return b.browse(ctx, &e, b.firstUnacked(&e, i, settled), after, func(d *backend.Delivery) bool {
 		return b.shards[e.shard].trim.hasAcked(name, recordID{d.Offset, d.Stored.UnixNano()}) || show(d)
 	})
 }

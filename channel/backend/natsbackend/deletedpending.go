@@ -2,7 +2,6 @@ package natsbackend
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -45,7 +44,7 @@ func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) 
 			return
 		}
 		for ; d.done < last && d.done+1 != stored.sequence; d.done++ {
-			if acks++; acks > maxBlindAcks || m.b.nc.Publish(fmt.Sprintf("%s%s.%s.1.%d.0.0.0", ackPrefix, m.stream, m.consumer, d.done+1), ack) != nil {
+			if acks++; acks > maxBlindAcks || m.b.nc.Publish(m.ackSubject(d.done+1, 0), ack) != nil {
 				return
 			}
 		}

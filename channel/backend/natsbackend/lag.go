@@ -42,7 +42,7 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 		// the caller delete a log that is not empty. Assume that there is one record, and look for it below.
 		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
-	oldest, err := b.nextRecord(ctx, &e, floor+1)
+	oldest, err := b.nextRecord(ctx, &e, b.firstUnacked(&e, i, floor))
 	if err != nil {
 		return lag, fmt.Errorf("see the oldest record: %w", err)
 	}

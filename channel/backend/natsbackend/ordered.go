@@ -216,9 +216,16 @@ func (o *order) recover() bool {
 			}
 			return false
 		}
-		missing := o.complete(i.NumAckPending, i.Delivered, changes)
+		missing := o.countMissing(i.NumAckPending, i.Delivered)
 		if missing == 0 {
-			return true
+			// The consumer's count may lack records, so compare with the records that a side log stores: see skipped.go.
+			if o.m.deletions != nil && o.m.adopt(o.ctx, i, i.Delivered.Stream, func() bool { return !o.lease.isHalfOver() || o.renew() }) != nil {
+				return false
+			}
+			if o.complete(i.Delivered, changes) {
+				return true
+			}
+			missing = 1
 		}
 		// Only old servers need this workaround. It is risky, because a server reports a failed read as "no message".
 		if isBefore(o.m.b.nc.ConnectedServerVersion(), 2, 15, 0) {
@@ -233,9 +240,9 @@ func (o *order) recover() bool {
 	return false
 }
 
-// complete checks whether a new leader has received all of the group's unacked records. If so, it ends recovery; if not, it returns how
-// many are missing. Pass the broker's unacked count and last delivery, and the value of o.changes from before the broker was asked.
-func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint64) int {
+// countMissing returns how many of the group's unacked records a new leader has not received yet. Pass the broker's unacked count and
+// last delivery.
+func (o *order) countMissing(pending int, last jetstream.SequenceInfo) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -248,11 +255,18 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 		m.returnReady()
 		held = m.holds(last.Stream)
 	}
-	if o.counted = (recordCount{last.Stream, held, pending - held}); pending > held {
-		return pending - held
-	}
+	o.counted = recordCount{last.Stream, held, pending - held}
+	return max(0, pending-held)
+}
+
+// complete ends a recovery that misses no record, and reports whether it could. Pass the broker's last delivery, and the value of
+// o.changes from before the broker was asked.
+func (o *order) complete(last jetstream.SequenceInfo, changes uint64) bool {
+	m := o.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if len(m.pulls.open) > 0 || o.changes.Load() != changes {
-		return 1 // keep recovering: a record may be in flight, or may have been lost since the broker counted
+		return false // keep recovering: a record may be in flight, or may have been lost since the broker counted
 	}
 	slices.SortFunc(m.ready, func(a, b *holding) int {
 		if a.meta.sequence < b.meta.sequence {
@@ -264,7 +278,7 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	o.phase.CompareAndSwap(recovering, delivering)
 	m.wake()
 	m.ask()
-	return 0
+	return true
 }
 
 // holds counts our unacked records up to the given sequence, for comparison with the broker's count. Records from an earlier term as

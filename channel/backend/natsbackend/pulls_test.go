@@ -58,7 +58,7 @@ func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	t.Parallel()
 	m := &member{held: map[uint64]*holding{9: {}, 10: {}, 11: {}, 12: {}}}
 	o := &order{m: m}
-	if n := o.complete(4, jetstream.SequenceInfo{Consumer: 8, Stream: 8}, 0); n != 4 {
+	if n := o.countMissing(4, jetstream.SequenceInfo{Consumer: 8, Stream: 8}); n != 4 {
 		t.Errorf("%d records are missing, want 4", n)
 	}
 }

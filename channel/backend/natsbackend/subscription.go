@@ -38,6 +38,10 @@ type member struct {
 
 	deletions *deletionQueue // nil unless the member deletes the records that it acks
 
+	// deposed is the node that deposeForgetful last asked to step down. Only the Backend.trim goroutine uses these two fields.
+	deposed   string
+	deposedAt time.Time
+
 	// signal wakes one Receive, which wakes the next if more records are ready.
 	signal chan struct{}
 
@@ -382,7 +386,7 @@ func (m *member) arrive(msg *nats.Msg) {
 	}
 	now := time.Now()
 	large := m.pulls.received(msg.Size(), now)
-	if m.handleDuplicate(msg, meta) {
+	if m.handleDuplicate(msg.Reply, meta) {
 		if large {
 			<-m.b.large
 		}
@@ -405,16 +409,22 @@ func (m *member) hold(h *holding) {
 }
 
 // handleDuplicate handles the redelivery of a record that the member holds or recently acked. It returns false for a new record.
-func (m *member) handleDuplicate(msg *nats.Msg, meta metadata) bool {
+func (m *member) handleDuplicate(reply string, meta metadata) bool {
 	h := m.held[meta.sequence]
 	if h == nil {
-		if m.recentAcks.has(&meta) {
-			_ = m.b.nc.Publish(msg.Reply, ack)
-			return true
+		switch {
+		case !m.recentAcks.has(&meta):
+			return false
+		case m.deletions == nil:
+			_ = m.b.nc.Publish(reply, ack)
+		default: // The record may still be stored, and after a bare ack it would count as skipped.
+			h = &holding{m: m, meta: meta, reply: reply}
+			m.held[meta.sequence] = h
+			m.queueDeletion(h)
 		}
-		return false
+		return true
 	}
-	h.reply, h.touched, h.lost = msg.Reply, time.Now(), false
+	h.reply, h.touched, h.lost = reply, time.Now(), false
 	if h.acked {
 		m.settle(h)
 	} else {

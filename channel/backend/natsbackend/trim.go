@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
@@ -46,6 +47,7 @@ type trimState struct {
 
 	// Only the Backend.trim goroutine uses the fields below.
 	logs          map[string]trimmedLog // by subject, as of the last pass
+	members       []*member             // the subscribers of side logs, and the subscribers that hold records; see skipped.go
 	last, failing time.Time
 	pause         time.Duration
 }
@@ -57,6 +59,8 @@ type trimmedLog struct {
 	readers       int
 	floor, purged uint64
 	side          *entry // nil unless the log is a side log
+	checked       uint64 // the last ack floor below which the side log had no skipped record
+	adopting      *lease // nil until this process tries to adopt skipped records
 }
 
 // acked remembers an ack so that its record can be removed. The server cannot tell us which records were acked out of order.
@@ -118,7 +122,7 @@ func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Ti
 
 // ackFloor returns the stream sequence up to which a consumer is done: each record was acked, or precedes the consumer's start.
 func ackFloor(c *jetstream.ConsumerInfo) uint64 {
-	floor := max(c.AckFloor.Stream, max(c.Config.OptStartSeq, 1)-1)
+	floor := max(c.AckFloor.Stream, startOf(c)-1)
 	if c.NumAckPending == 0 && !lacksPending(c) {
 		return max(floor, c.Delivered.Stream)
 	}
@@ -155,12 +159,22 @@ func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
 func (b *Backend) trim() {
 	busy, usual, _ := b.trimPauses()
 	for sleep.For(b.ctx, busy) {
+		b.eachMember(func(m *member) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if t := &b.shards[m.entry.shard].trim; m.deletions != nil || len(m.held) > 0 {
+				t.members = append(t.members, m)
+			}
+		})
 		for n := range b.names.streams {
 			s := &b.shards[n]
-			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && s.trim.hasAcks() {
+			// If a consumer forgets records that this process holds, it must notice before another process purges them.
+			holds := slices.ContainsFunc(s.trim.members, func(m *member) bool { return m.deletions == nil })
+			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && (holds || s.trim.hasAcks()) {
 				s.trim.last = time.Now()
 				s.reportTrim(s.trimOnce(b.ctx))
 			}
+			s.trim.members = nil
 		}
 	}
 }
@@ -235,31 +249,36 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 		pause, minAge = busy, 0
 	}
 	was, known := t.logs[subject]
-	now = trimmedLog{readers: len(readers), floor: lowestFloor(readers, state.LastSeq), purged: was.purged, side: was.side}
-	if !known {
+	now = was
+	now.readers, now.floor = len(readers), lowestFloor(readers, state.LastSeq)
+	if !known || now.side != nil && len(readers) == 0 { // a side log without readers may have been deleted
 		if now.side, err = s.b.sideLogAt(ctx, subject); err != nil {
 			return now, err
 		}
 	}
-	if floor := min(was.floor, now.floor); floor > now.purged {
+	switch {
+	case stream.Config.Retention != jetstream.LimitsPolicy:
+	case now.side != nil:
 		// In a side log, only the records from before its consumer was made may be removed here: see skipped.go.
-		unwanted := floor
-		if now.side != nil && stream.Config.Retention == jetstream.LimitsPolicy {
-			for _, c := range readers {
-				unwanted = min(unwanted, max(c.Config.OptStartSeq, 1)-1)
-			}
+		_, group, _, _ := backend.ParseSideLog(now.side.Name)
+		own := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == consumer(now.side.Incarnation, group) })
+		if own < 0 {
+			now.floor = 0
+			return now, nil
 		}
-		switch {
-		case unwanted <= now.purged:
-			if skipped, err := s.rewind(ctx, now.side, floor); skipped || err != nil {
-				now.floor = 0 // the floor is void after a rewind, so two new passes must agree on it
-				return now, err
-			}
-			now.purged = floor
-		case slices.ContainsFunc(readers, func(c *jetstream.ConsumerInfo) bool { return isStalled(c, busy) }):
-			now.purged, err = s.deleteUpTo(ctx, subject, unwanted)
-		default:
-			now.purged, err = s.purge(ctx, subject, unwanted, minAge)
+		now.floor = min(now.floor, startOf(readers[own])-1)
+		if err := s.rescue(ctx, &now, readers[own], state.Subjects[subject]); err != nil {
+			return now, err
+		}
+	case s.deposeForgetful(ctx, readers):
+		now.floor = 0 // the floor is void, so two new passes must agree on it
+		return now, nil
+	}
+	if floor := min(was.floor, now.floor); floor > now.purged {
+		if slices.ContainsFunc(readers, func(c *jetstream.ConsumerInfo) bool { return isStalled(c, busy) }) {
+			now.purged, err = s.deleteUpTo(ctx, subject, floor)
+		} else {
+			now.purged, err = s.purge(ctx, subject, floor, minAge)
 		}
 		if err != nil {
 			return now, err

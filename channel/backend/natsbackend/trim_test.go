@@ -99,6 +99,7 @@ func TestTrim(t *testing.T) {
 		purges, err := b.nc.SubscribeSync(b.shards[0].api("STREAM.PURGE"))
 		noError(t, err)
 		ackAll(t, s, receiveSome(t, s, 6)[:5]...)
+		noError(t, s.Close()) // The server would count a progress report on r5 as a recent delivery.
 		awaitStored(t, b, log, "r5")
 		if m, err := purges.NextMsg(0); err == nil && strings.Contains(string(m.Data), s.entry.subject) {
 			t.Errorf("it was purged: %s", m.Data)
@@ -126,14 +127,18 @@ func TestTrim(t *testing.T) {
 			s := subscribe(t, b, side, "g", backend.Options{})
 			held := receiveSome(t, s, 6)
 			ackAll(t, s, held[0], held[3])
-			for _, d := range held { // A bare ack leaves the consumer as a lost state would: the record is stored, but not pending.
-				_, err := b.nc.RequestWithContext(ctxOf(t), d.Token.(*holding).reply, ack)
-				noError(t, err)
-			}
+			skip(t, b, held...)
 			noError(t, s.Close())
 			s = subscribe(t, b, side, "g", backend.Options{})
 			wantReceived(t, s, "r1", "r2", "r4", "r5")
 		}
+	})
+
+	t.Run("a held record that another subscriber has acked is removed after an election", func(t *testing.T) {
+		log := makeLog(t, b, false, "g")
+		publish(t, b, log, "delivered twice")
+		skip(t, b, receive(t, subscribe(t, b, log, "g", backend.Options{})))
+		awaitStored(t, b, log)
 	})
 
 	t.Run("a record with the sequence of a lost one is not deleted", func(t *testing.T) {

@@ -360,6 +360,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	req.Once = s.Unrepeatable && leg != flow.ToDeadLetter
 	if leg == flow.ToStep {
 		req.ReplyMemory, req.Ticket = replyMemory(s, &snd.replies), snd.permit
+		req.BeforeSend = eng.unlessCancelled(s, snd.at.Event)
 		if s.UID == snd.r.uid {
 			req.Queue = snd.r.queue
 		}
@@ -372,9 +373,6 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	if err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}, target.Reference
 	}
-	if leg == flow.ToStep && target.Limited() {
-		req.BeforeSend = eng.unlessCancelled(s, snd.at.Event)
-	}
 	res = intent.Guard(snd.r.work, &req, func() egress.Result { return snd.hops.send(snd.r.work, s, &req, link) })
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
@@ -382,7 +380,8 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 // errCancelledInQueue ends an attempt that has sent nothing. It matches context.Canceled, so that observers do not count a failure.
 var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
 
-// unlessCancelled returns a BeforeSend hook that fails if e's run was cancelled while the request waited for a limit.
+// unlessCancelled returns a BeforeSend hook that fails if e's run was cancelled while the request waited for a slot.
+// Every step needs the hook, because a host without a configured limit still has an adaptive limit.
 func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event) func(context.Context) error {
 	return func(context.Context) error {
 		if eng.hooks.Cancellations.IsCancelled(s, e) {

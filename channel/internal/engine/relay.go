@@ -80,7 +80,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.r.work, eng.Sender, &egress.Request{
 		Target: n.Subscriber, Event: e.hop.Event, Namespace: n.Namespace, PreferReply: true,
 		IdempotencyKey: idempotencyKey(n, "", flow.ToStep, n.Subscriber, answer),
-		ReplyOwner:     n.ReplyOwner(), ReplyMemory: replyMemory(n, &e.relay), Relay: &e.relay,
+		ReplyOwner:     n.ReplyOwner(), ReplyMemory: replyMemory(n, &e.relay), Relay: &e.relay, BeforeSend: eng.unlessCancelled(n, answer),
 	}, eng.Timeout(n))
 }
 

@@ -59,6 +59,16 @@ func TestRelay_TheNextStepReadsWhileTheOneBeforeWrites(t *testing.T) {
 	})
 }
 
+func TestRelay_NoStepReadsEarlyForACancelledRun(t *testing.T) {
+	withEachSize(t, func(w *relayWorld) {
+		var o overlap
+		w.serve(afterReading(0, func() { w.CancelRun("1") }, o.writer(w)), ending(http.StatusAccepted))
+		w.run(0)
+		w.want("s0 1")
+		w.WantNoneLeft()
+	})
+}
+
 func TestRelay_ATriggersStepReadsWhileTheOneBeforeWrites(t *testing.T) {
 	withEachSize(t, func(w *relayWorld) {
 		var o overlap

@@ -309,6 +309,29 @@ func TestLimit_DoesNotCallForARunThatWasCancelledInTheQueue(t *testing.T) {
 	}
 }
 
+func TestAdaptiveLimit_DoesNotCallForARunThatWasCancelledInTheQueue(t *testing.T) {
+	step := limitedStep(t, "c0", 0, 0)
+	step.Subscriptions[0].Subscriber = &egress.Target{URL: "http://b"}
+	plain := WorkflowChannel(t, "ns", "c0", "t: {call: http, with: {method: post, endpoint: 'http://b', body: {a: 1}}}")
+	plain.Subscriptions[0].Workflow.Hosts = []string{"b"}
+	for name, c := range map[string]*channel.Channel{"step": step, "event": WorkflowChannel(t, "ns", "c0", "t: "+CallOf("b"), "b"), "http": plain} {
+		Bubble(t, name, func(t *testing.T) {
+			w := newLimitWorld(t)
+			defer w.close()
+			w.takes = time.Second
+			w.Apply(c)
+			for range 8 {
+				w.post("c0", "k", 1)
+				w.Sleep(10 * time.Millisecond)
+			}
+			w.CancelRun("7")
+			w.want("b", 6, 6, 0) // a new host has six slots
+			w.wantDrained(c)
+			w.want("b", 7, 7, 0)
+		})
+	}
+}
+
 func TestLimitByKey_WorksWithAStepsOtherSettings(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *limitWorld, *channel.Channel){
 		"is turned off": func(t *testing.T, w *limitWorld, c *channel.Channel) {

@@ -325,6 +325,7 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	c.event.Continue(c.attempt.Hop().Event)
 	req := egress.Request{
 		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(),
+		BeforeSend: c.unlessCancelled,
 	}
 	defer c.boundSlotWait(ctx, &req)()
 	if c.effect.Guarded {

@@ -122,6 +122,8 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	// A request without an Idempotency-Key only fetches a token or an OpenAPI document, so it is always safe to repeat.
 	if options.IdempotencyKey == "" {
 		intent = nil
+	} else {
+		options.BeforeSend = c.unlessCancelled
 	}
 	var response *egress.Response
 	res := intent.Guard(ctx, &options.Request, func() (res egress.Result) {

@@ -143,16 +143,18 @@ func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave fu
 	queue, end := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.fetching, func() { end(egress.ErrNoPlace) })
 	req.Queue, req.Ticket = queue, c.permit
-	req.BeforeSend = func(context.Context) error {
-		if c.rt.Runs.IsCancelled(c.step, c.attempt.Hop().Event) {
-			return egress.ErrNoPlace // this error counts as no attempt, and the activation's next turn ends the run
-		}
-		return nil
-	}
 	return func() {
 		stop()
 		end(nil)
 	}
+}
+
+// unlessCancelled is a BeforeSend hook that fails if the run was cancelled while the request waited for a slot.
+func (c *call) unlessCancelled(context.Context) error {
+	if c.rt.Runs.IsCancelled(c.step, c.attempt.Hop().Event) {
+		return egress.ErrNoPlace // this error says that nothing was sent, and the activation's next turn ends the run
+	}
+	return nil
 }
 
 // awaitTurn waits for the call's rate limit, for calls where the Sender does not. On failure it sets c.result and returns false.

@@ -96,6 +96,8 @@ func (t *task) withoutSink(s *flow.Step) Outcome {
 		return EndAs(flow.GivenBack)
 	case errors.Is(err, event.ErrPayloadGone):
 		return t.withoutPayload(err)
+	case errors.Is(err, event.ErrPayloadUnavailable):
+		t.r.eng.Warner.SayStoreAway(s.UID, "to become dead letters", err)
 	case t.r.eng.neverKept(t.r.work, err):
 		t.logDropped(s, err)
 		return EndAs(flow.Dropped)

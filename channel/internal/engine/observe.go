@@ -65,6 +65,9 @@ type UnderWay struct {
 	// copy became ready for delivery.
 	Record string
 	Due    time.Time
+	// StoreNeed, if set, marks an entry that is no attempt. The event has come to this step in memory, and now waits for the payload
+	// store for the given reason.
+	StoreNeed string
 
 	identity string // the called step's identity: see flow.Step.Identity
 }
@@ -183,6 +186,22 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 		u.called.Store(h.Start.UnixNano())
 	}
 	rep.r.eng.attempts.add(u)
+}
+
+// awaitsStore lists the event, until rep.ends, if it waits for the payload store in the middle of a chain. Its record is still in the
+// log of the chain's first step, so nothing else tells which step the event has reached.
+func (rep *reporter) awaitsStore() {
+	eng, at := rep.r.eng, rep.at
+	s, need := eng.Tables.Current().Step(at.uid), eng.Warner.StoreNeed(at.uid)
+	if s == nil || need == "" || s.UID == rep.r.uid || at.Event == nil {
+		return
+	}
+	rep.inFlight.UnderWay = UnderWay{
+		Leg: flow.ToStep, Channel: s.Channel, Subscription: s.Subscription, Event: at.Event, Attempt: at.Pauses, Start: rep.in.received,
+		Record: rep.r.uid, StoreNeed: need, identity: s.Identity(),
+	}
+	rep.inFlight.called.Store(0)
+	eng.attempts.add(&rep.inFlight)
 }
 
 // ends removes the current attempt from the in-flight list.

@@ -171,6 +171,10 @@ func (out *writer) recordFor(s *flow.Step, e *event.Event, extra ...backend.Head
 
 // await performs a wait action. It returns false if the runner's session ends first.
 func (t *task) await(a action) bool {
+	if a.stuck {
+		t.hops.awaitsStore()
+		defer t.hops.ends()
+	}
 	if a.turnAt == nil {
 		t.r.waiting.Add(1)
 		defer t.r.waiting.Add(-1)

@@ -32,6 +32,8 @@ type Attempt struct {
 	Attempt int        `json:"attempt"`
 	Since   time.Time  `json:"since"`
 	Until   *time.Time `json:"until,omitempty"`
+	// Because, if set, says why the event waits in memory at this step. No call is in flight then.
+	Because string `json:"because,omitempty"`
 }
 
 // longest returns up to limit attempts, the longest-running first.

@@ -109,6 +109,9 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 			if r.Limit != "" {
 				r.Limit, r.Key, r.Because = "", "", ""
 			}
+			if a.Because != "" {
+				r.Reason, r.Because = ForTurn, a.Because
+			}
 			r.Tasks = slices.Sorted(slices.Values(tasks[[2]string{a.Entry, a.StoredFor}]))
 		}
 	}

@@ -26,7 +26,10 @@ func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 			ID: strings.Clone(e.ID), Source: strings.Clone(e.Source), Type: strings.Clone(e.Type), Attempt: u.Attempt, Since: u.Start,
 		}
 		one.Step, one.Task, one.Entry = u.Subscription.StepName(), u.Task, strings.Clone(flow.RunOf(e).Entry)
-		if s := v.Step(u.Record); s != nil && !u.Called.IsZero() {
+		if u.StoreNeed != "" {
+			one.Because = waitedForStore + u.StoreNeed
+		}
+		if s := v.Step(u.Record); s != nil && (!u.Called.IsZero() || u.StoreNeed != "") {
 			one.StoredFor = s.FullName()
 		}
 		if u.Timeout > 0 && !u.Called.IsZero() {

@@ -88,6 +88,8 @@ func badRunCursor(c *adminapi.Choice) error {
 	return &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q: want the cursor of a run that was listed", c.After)}
 }
 
+const waitedForStore = "events there have had to wait for the payload store, "
+
 func runOf(r *channel.StoredRun) adminapi.Run {
 	s, e := r.Step, r.Event
 	out := adminapi.Run{
@@ -109,7 +111,7 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 		}
 	}
 	if r.StoreNeed != "" {
-		out.Because = "events there have had to wait for the payload store, " + r.StoreNeed
+		out.Because = waitedForStore + r.StoreNeed
 	}
 	if out.NewerVersion = r.NewerVersion; r.NewerVersion {
 		if out.Because = whyBehind(cmp.Or(out.Flow, out.Channel)); r.For == nil {

@@ -4,9 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"net/http/httptest"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -14,8 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 // admitting returns a Guard that grants the given tokens access to the namespace "n".
@@ -32,7 +38,15 @@ func admitting(tokens ...string) Guard {
 }
 
 // pausedFleet starts two replicas that share their stores. The step on their channel n/c is paused.
-func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
+func pausedFleet(t *testing.T, changes ...func(*Engine)) []*Replica {
+	t.Helper()
+	return fleetWith(t, blobstore.Memory(), []*channel.Channel{{Namespace: "n", Name: "c", Subscriptions: []*channel.Subscription{
+		{UID: "u", Namespace: "n", Name: "s", Subscriber: &egress.Target{URL: "http://step.invalid"}, Step: "charge", Paused: true},
+	}}}, changes...)
+}
+
+// fleetWith starts two replicas that share their stores. Each channel must have one subscription.
+func fleetWith(t *testing.T, payloads claimcheck.Store, table []*channel.Channel, changes ...func(*Engine)) (all []*Replica) {
 	t.Helper()
 	c, e := config(t)
 	for _, change := range changes {
@@ -42,12 +56,14 @@ func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": payloads}, Current: "main", Keys: keys})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := e.Backend.EnsureLog(t.Context(), backend.Log{Name: "n/c", Groups: &backend.Groups{{Name: "u"}}}); err != nil {
-		t.Fatal(err)
+	for _, c := range table {
+		if _, err := e.Backend.EnsureLog(t.Context(), backend.Log{Name: c.LogName(), Groups: &backend.Groups{{Name: c.Subscriptions[0].UID}}}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for range 2 {
 		if e.Claims, err = channel.NewClaims(channel.ClaimsConfig{Room: room}); err != nil {
@@ -58,9 +74,7 @@ func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.Dispatcher.Apply(&channel.Table{Channels: []*channel.Channel{{Namespace: "n", Name: "c", Subscriptions: []*channel.Subscription{
-			{UID: "u", Namespace: "n", Name: "s", Subscriber: &egress.Target{URL: "http://step.invalid"}, Step: "charge", Paused: true},
-		}}}}); err != nil {
+		if _, err := r.Dispatcher.Apply(&channel.Table{Channels: table}); err != nil {
 			t.Fatal(err)
 		}
 		ended := make(chan error, 1)
@@ -76,6 +90,61 @@ func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
 		all = append(all, r)
 	}
 	return all
+}
+
+// Step a passes a large answer to step b in memory. Step b fails, and its input cannot be stored, so the record stays in a's log.
+func TestARunThatCannotBeStoredIsShownAtTheStepThatItHasReached(t *testing.T) {
+	t.Parallel()
+	for _, status := range []int{http.StatusInternalServerError, http.StatusBadRequest} {
+		t.Run(http.StatusText(status), func(t *testing.T) {
+			t.Parallel()
+			payloads := faultstore.New(blobstore.Memory())
+			steps := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if _, _ = io.Copy(io.Discard, r.Body); r.URL.Path == "/b" {
+					payloads.Down(claimcheck.ErrFull)
+					w.WriteHeader(status)
+					return
+				}
+				for _, name := range []string{"Ce-Specversion", "Ce-Id", "Ce-Source", "Ce-Type"} {
+					w.Header()[name] = r.Header[name]
+				}
+				_, _ = w.Write(make([]byte, 2<<20))
+			}))
+			defer steps.Close()
+			var table []*channel.Channel
+			for _, name := range []string{"a", "b"} {
+				table = append(table, &channel.Channel{Namespace: "n", Name: name, ShortCircuit: channel.Always, Subscriptions: []*channel.Subscription{
+					{UID: name, Namespace: "n", Name: name, Step: name, Subscriber: &egress.Target{URL: steps.URL + "/" + name}, Policy: egress.Policy{Retry: 5}},
+				}})
+			}
+			table[0].Subscriptions[0].Reply = &channel.Destination{Channel: "n/b"}
+			replicas := fleetWith(t, payloads, table, func(e *Engine) { e.Settings.Tuning.CheckpointAfter = time.Hour })
+			if err := replicas[0].Dispatcher.Publish(t.Context(), table[0], &event.Event{SpecVersion: "1.0", ID: "1", Source: "/shop", Type: "t"}); err != nil {
+				t.Fatal(err)
+			}
+			fleet := &command.Fleet{Namespace: "n"}
+			for _, r := range replicas {
+				_, _, admin := r.Addresses()
+				fleet.Dispatchers = append(fleet.Dispatchers, command.Dispatcher{Name: admin, Client: &adminapi.Client{URL: "http://" + admin, Token: "viewer"}})
+			}
+			for _, want := range [][2]string{
+				{"runs", `1 +b .*wait for the payload store`},
+				{"flows", `(?s) a [^\n]* 0 +- +-\n.* b [^\n]* 1 +\d+ \w+ +-\n`}, // a row ends with its lag, its oldest event's age, and its dead letters
+			} {
+				await.For(t, want[0], func() error {
+					var out bytes.Buffer
+					command.Run(t.Context(), command.Program{
+						Name: "sidestep", Args: []string{want[0], "-n", "n"}, Stdout: &out, Stderr: &out,
+						Connect: func(context.Context, command.Cluster) (*command.Fleet, error) { return fleet, nil },
+					})
+					if !regexp.MustCompile(want[1]).Match(out.Bytes()) {
+						return errors.New(out.String())
+					}
+					return nil
+				})
+			}
+		})
+	}
 }
 
 func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {

@@ -184,7 +184,7 @@ func (s *History) attempts(namespace string) (all []adminapi.Hop) {
 		return nil
 	}
 	(*ask)(func(u *channel.UnderWay) {
-		if namespace != "" && u.Channel.Namespace != namespace {
+		if u.StoreNeed != "" || namespace != "" && u.Channel.Namespace != namespace {
 			return
 		}
 		h := adminapi.Hop{

@@ -146,7 +146,7 @@ async function loadSteps() {
   now.counted = true
   if (due) census = { at: began, took: performance.now() - began }
   learn(steps)
-  const flows = join(steps, activity, attempts)
+  const flows = join(steps, activity, attempts.filter(a => !a.because))
   now.steps = steps
   now.flows = calm() ? inOrderOf(now.flows, flows) : flows
 }

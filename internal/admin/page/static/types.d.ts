@@ -59,6 +59,7 @@ interface Attempt {
   type: string
   /** Missing while the call waits for a slot. */
   storedFor?: string
+  because?: string
   attempt: number
   since: string
   until?: string

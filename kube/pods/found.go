@@ -56,6 +56,8 @@ type Objects struct {
 	Pods     []*corev1.Pod
 	// NoPods is set if Slices and Pods were not read.
 	NoPods bool
+	// NoSlipKey is Watcher.NoSlipKey.
+	NoSlipKey bool
 }
 
 // Found is the result of Find. It is immutable and contains no Kubernetes types.

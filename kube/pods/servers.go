@@ -39,7 +39,7 @@ func (f *finder) findServers(o Objects) {
 			f.found.Servers = append(f.found.Servers, out)
 		}
 		byPort, doubt := f.podsOf(s, slicesOf[name], pods)
-		if why := cmp.Or(f.byURL(s, o.NoPods), doubt); why != "" {
+		if why := cmp.Or(f.byURL(s, &o), doubt); why != "" {
 			add("", servers.Service{ByURL: why})
 			continue
 		}
@@ -50,7 +50,7 @@ func (f *finder) findServers(o Objects) {
 }
 
 // byURL returns why calling a pod directly might behave differently from calling the Service, or "".
-func (f *finder) byURL(s *corev1.Service, noPods bool) string {
+func (f *finder) byURL(s *corev1.Service, o *Objects) string {
 	for _, name := range []string{directAnnotation, ColocateAnnotation} {
 		if v := s.Annotations[name]; v != "" && v != "true" {
 			return "its annotation " + name + " says so"
@@ -69,7 +69,9 @@ func (f *finder) byURL(s *corev1.Service, noPods bool) string {
 		return "it has internalTrafficPolicy: Local"
 	case spec.TrafficDistribution != nil:
 		return "it has a trafficDistribution"
-	case noPods:
+	case o.NoSlipKey:
+		return "dispatchers do not read Pods, as their --slip-key-file is empty"
+	case o.NoPods:
 		return "dispatchers do not read Pods; set dispatcher.readPods in the Helm chart"
 	case f.found.proxies.all || f.found.proxies.hosts[s.Name+"."+s.Namespace]:
 		return "its calls pass a mesh"

@@ -34,6 +34,8 @@ type Watcher struct {
 	// NoPods disables watching Pods, for a process that cannot or need not read them. The Watcher then finds no steps that share
 	// a pod, but still reads the Services' annotations.
 	NoPods bool
+	// NoSlipKey says that NoPods is set because the process has no key for routing slips, so no permission would help.
+	NoSlipKey bool
 	// Self is the pod of the process, as "namespace/name".
 	Self string
 	// Apply is called with each new result. The first result covers all objects that existed at startup.
@@ -175,7 +177,7 @@ func (w *Watcher) find() {
 func (w *Watcher) objects() (o Objects) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	o.NoPods = w.NoPods
+	o.NoPods, o.NoSlipKey = w.NoPods, w.NoSlipKey
 	for _, k := range w.known {
 		switch k := k.(type) {
 		case *corev1.Service:

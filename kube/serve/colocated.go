@@ -103,7 +103,7 @@ func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watch
 		})
 	}
 	w := watcher()
-	w.NoPods = true
+	w.NoPods, w.NoSlipKey = true, !wanted
 	if err := w.Run(without); err != nil || ctx.Err() != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
 func TestFiles_GoAfterADropOrAKill(t *testing.T) {
@@ -35,6 +37,32 @@ func TestFiles_GoAfterADropOrAKill(t *testing.T) {
 		w.wantShown()
 		w.wantNoFiles()
 	})
+}
+
+func TestFiles_RedriveNeedsThePayloadStoreButNoRoomInIt(t *testing.T) {
+	for cause, left := range map[error]int{claimcheck.ErrFull: 0, claimcheck.ErrUnavailable: 1} {
+		Bubble(t, cause.Error(), func(t *testing.T) {
+			w := newFilmWorld(t, cutTask+", "+showTasks)
+			defer w.Stop()
+			w.Step("http://show", Status(400, ""))
+			w.begin()
+			w.Step("http://show", Keeping(&w.shown))
+			w.Blobs.SetPlan(func(op faultstore.Op, _ string) error {
+				if op == faultstore.Put {
+					return cause
+				}
+				return nil
+			})
+			Check(w.Dispatcher.Redrive(t.Context(), channel.LetterChoice{}, 0, func(channel.LetterProgress) {}))
+			w.Sleep(time.Minute)
+			if got := len(w.AllLetters()); got != left {
+				t.Fatalf("%d dead letters are left, want %d", got, left)
+			}
+			if left == 0 {
+				w.wantShown()
+			}
+		})
+	}
 }
 
 // unconfirmedRedrives stores a redriven event and then fails, which leaves the dead letter behind as a crash does.

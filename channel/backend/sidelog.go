@@ -57,6 +57,15 @@ type Position struct {
 	Offset      uint64
 }
 
+// Previous returns a position from which a Browser's scan includes the record at p.
+func (p Position) Previous() Position {
+	if p.Offset == 0 {
+		return Position{}
+	}
+	p.Offset--
+	return p
+}
+
 // Position returns the record's position in its log.
 func (d *Delivery) Position() Position { return Position{d.Incarnation, d.Partition, d.Offset} }
 

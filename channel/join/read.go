@@ -105,12 +105,7 @@ func (j *Journal) recordOf(ctx context.Context, p *leasedPart) (*backend.Record,
 	if cached != nil {
 		return cached, nil
 	}
-	var before backend.Position
-	if want.Offset > 0 {
-		before = want
-		before.Offset--
-	}
-	d, err := j.firstAfter(ctx, before)
+	d, err := j.firstAfter(ctx, want.Previous())
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read a part: %w", err)

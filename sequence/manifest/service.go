@@ -8,13 +8,14 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // These are the Service annotations that this package reads or checks itself. tables.Annotations parses the others.
 const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"
-	colocateAnnotation = annotationPrefix + "colocate"
+	colocateAnnotation = sequence.ColocateAnnotation
 	directAnnotation   = annotationPrefix + "direct"
 	stepsAnnotation    = annotationPrefix + "steps"
 	shadowAnnotation   = annotationPrefix + "shadow"

@@ -113,11 +113,8 @@ func (o *order) isSettled(ctx context.Context, l *keyQueues, key string) bool {
 	if !sent || l.has(key) { // an event that joins a queue is acked in the side log too
 		return true
 	}
-	before, left := ack.record, false
-	if before.Offset--; ack.record.Offset == 0 {
-		before = backend.Position{}
-	}
-	err := o.browse(ctx, before, func(rec *backend.Delivery) bool {
+	left := false
+	err := o.browse(ctx, ack.record.Previous(), func(rec *backend.Delivery) bool {
 		left = rec.Position() == ack.record
 		return false
 	})

@@ -87,7 +87,8 @@ type LinkURL struct {
 	token string
 }
 
-// URL returns the signed answer link for a wait at step s. Do not change the letter case of key: it marks the link's format.
+// URL returns the signed answer link for a wait at step s. New waits have an upper-case key, and waits from older releases
+// have a lower-case key. The link keeps that case, because needsWaitNote uses it to tell new links from old links.
 func (links *Links) URL(s *flow.Step, key string) LinkURL {
 	token := links.Claims.Room().Token(key + s.UID)
 	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}

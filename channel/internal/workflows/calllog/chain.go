@@ -157,7 +157,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
 	const maxSkipped = 8 // stop after this many records without a match
 	skipped, bytes := 0, 0
-	err = c.Log.Backend.Browse(ctx, c.Log.Name, Before(*links[0].in), func(d *backend.Delivery) bool {
+	err = c.Log.Backend.Browse(ctx, c.Log.Name, links[0].in.Previous(), func(d *backend.Delivery) bool {
 		for e := range entriesOf(d.Data) {
 			if len(entries) < len(links) && e.Activation == c.Activation && e.id == links[len(entries)].id {
 				entries, skipped, bytes = append(entries, e), 0, bytes+len(d.Data)
@@ -173,13 +173,7 @@ func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err e
 }
 
 // Before returns a position from which a backend.Browser's scan includes the record at p.
-func Before(p backend.Position) backend.Position {
-	if p.Offset == 0 {
-		return backend.Position{}
-	}
-	p.Offset--
-	return p
-}
+func Before(p backend.Position) backend.Position { return p.Previous() }
 
 // Finish writes a marker that says that activation s has ended. The marker is kept at least until the workflow has acked all
 // records that were due by the given time.

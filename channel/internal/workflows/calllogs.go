@@ -162,7 +162,7 @@ func (cl *CallLogs) trimOne(ctx context.Context, s *flow.Step) (err error) {
 // answer: at worst, some calls are repeated.
 func (cl *CallLogs) isSettled(ctx context.Context, in engine.Input) (bool, error) {
 	own := in.Record.Position()
-	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, calllog.Before(own)) {
+	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, own.Previous()) {
 		switch {
 		case err != nil || d.Incarnation != own.Incarnation:
 			return false, err

@@ -172,9 +172,6 @@ func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err e
 	return entries, err
 }
 
-// Before returns a position from which a backend.Browser's scan includes the record at p.
-func Before(p backend.Position) backend.Position { return p.Previous() }
-
 // Finish writes a marker that says that activation s has ended. The marker is kept at least until the workflow has acked all
 // records that were due by the given time.
 func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {

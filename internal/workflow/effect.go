@@ -134,7 +134,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if e.File != nil && at.FileStore != nil && at.FileStore.StoresEvents(e.Target) {
 			at.file(e.File.ID).Shared = true
 		}
-		if f.stale = false; f.effect != nil { // the caller knows the effect by its pointer
+		if f.stale = false; f.effect != nil { // update the effect in place, because the caller identifies it by its pointer
 			*f.effect = *e
 			e = f.effect
 		}

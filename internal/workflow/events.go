@@ -72,7 +72,7 @@ func (p *Program) OtherVersions(deployed func(name string) string) (all []Place)
 	for i, asked := range p.FlowVersions {
 		name := p.Flows[i].Name
 		if _, known := versions[name]; !known {
-			definition, _ := decode([]byte(deployed(name))) // a missing workflow has no version
+			definition, _ := decode([]byte(deployed(name))) // ignore the error: a missing workflow simply gets the version ""
 			versions[name] = (&Program{definition: definition}).Version()
 		}
 		if is := versions[name]; is != "" && asked.Name != is && asked.Name != "" && asked.Name != "latest" {

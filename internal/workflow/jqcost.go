@@ -298,7 +298,7 @@ func assigning(data, paths any) (c cost, err error) {
 		if err := checkKeys(path...); err != nil {
 			return c, err
 		}
-		at, copied := data, true // copied means that the previous path already paid for copying this container
+		at, copied := data, true // "copied" is true if this container's copy was already counted for the previous path
 		for level, key := range path {
 			list, members := items(at), object(at)
 			if copied = copied && level < len(last) && (level == 0 || identical(path[level-1], last[level-1])); !copied {

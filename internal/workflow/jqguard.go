@@ -308,7 +308,7 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	// guard.term has already appended "| charge" inside every list that is not constant, so just look for the pipe.
+	// A list is constant unless its content is a pipe, because guard.term has already appended "| charge" inside all other lists.
 	case q.Term.Array != nil:
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}

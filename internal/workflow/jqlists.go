@@ -64,7 +64,7 @@ func (m *meter) sorted(list, keys []any, function any) any {
 // lookups caches indexes that speed up list searches while one expression runs.
 type lookups struct {
 	tables map[identity]table    // nil for a list that has been searched only once
-	lists  map[any]candidateList // the cached candidates of each call of jq's IN, keyed by call number
+	lists  map[any]candidateList // the values that each call of jq's IN searches, keyed by call number
 }
 
 // table maps the hash of a list item to the index of its first occurrence. On a collision, the next free key is used.

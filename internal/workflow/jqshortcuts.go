@@ -231,7 +231,7 @@ func (m *meter) list(number, source, candidates any) any {
 type owner struct {
 	meter  *meter
 	owned  map[unsafe.Pointer]bool
-	free   map[unsafe.Pointer]int // per container, how many leading items or members are known to hold no owned object
+	free   map[unsafe.Pointer]int // for each list or object, how many leading entries are known to contain nothing from o.owned
 	visits int                    // number of nodes that release may still visit
 }
 

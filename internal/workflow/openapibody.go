@@ -200,7 +200,7 @@ func (c *operationCall) setEncodedUpload(r *Request, members, media map[string]a
 		rule, err := c.ruleOf(name, schema.at("properties", name), encoding)
 		switch {
 		case err != nil:
-		case hasStyle(encoding) && !rule.isFile && !strings.HasPrefix(textOf(c.root["openapi"]), "3.0"): // OpenAPI 3.0 has no styles for parts
+		case hasStyle(encoding) && !rule.isFile && !strings.HasPrefix(textOf(c.root["openapi"]), "3.0"): // OpenAPI 3.0 ignores "style" in multipart bodies
 			err = c.addStyled(u, parameter{name, "query", encoding}, data)
 		case IsJSON(rule.contentType) && !rule.isFile:
 			err = u.add(name, data, rule)

@@ -28,7 +28,7 @@ type Program struct {
 	// start. These are in the same namespace, and a call's target is the workflow's name.
 	Listens, Flows []Place
 	Filters        []*Filter
-	// FlowVersions has the version that each of Flows asks for.
+	// FlowVersions holds the workflow version that each "run" task asks for, in the same order as Flows.
 	FlowVersions []Place
 	// Literals locates strings that seem to embed an expression but are used verbatim.
 	Literals []Place

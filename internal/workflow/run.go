@@ -191,7 +191,7 @@ type scope struct {
 	try       *activation // innermost try that may catch the task's failures
 	competes  bool        // a competing branch may succeed if this one fails
 	once      bool        // the task must not be repeated
-	onceWins  bool        // scope.once overrides scope.retries, having been set by a more deeply nested task
+	onceWins  bool        // scope.once was set by a more deeply nested task than scope.retries, and so overrides it
 }
 
 type variable struct {

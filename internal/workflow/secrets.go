@@ -146,7 +146,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of binds t to the call e, using the variables that t.remember saved in arguments. It returns nil if t is nil.
+// of returns the Credentials for the call e, or nil if t is nil. Their variables come from arguments, where t.remember saved them.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil

@@ -19,7 +19,7 @@ type Stage struct {
 	// Compete means that it waits for only one, and Detached for none. Repeats means that it is a loop over its list.
 	Inner                      []*Stage
 	Compete, Detached, Repeats bool
-	// Next holds the stages that may follow, of which a run takes one. nil stands for the end of the list.
+	// Next holds the stages that may follow. A run continues with exactly one of them. A nil entry means the end of the task list.
 	Next []*Stage
 	// Outer is the enclosing stage. Branch says which of Outer's task lists (Outer.Inner) this stage is in. A catch counts as part of its
 	// try's list.
@@ -87,7 +87,7 @@ func (all *stages) addList(tasks list, outer *Stage, branch int) *Stage {
 			case then == thenContinue:
 				next = first[i+1]
 			case then == thenEnd && outer != (*all)[0]:
-				next = &Stage{Open: true} // nothing follows in the outer lists either
+				next = &Stage{Open: true} // add a dead end, because "then: end" also skips the rest of the enclosing lists
 				*all = append(*all, next)
 			case then != thenEnd && then != thenExit:
 				next = first[slices.IndexFunc(tasks, func(t *task) bool { return t.name == string(then) })]
@@ -126,7 +126,7 @@ func (all *stages) addBody(s *Stage, t *task) {
 		case httpCall:
 			s.Origin = call.endpoint.origin
 		}
-	default: // listen and raise
+	default: // a "listen" or "raise" task
 		s.Open = true
 	}
 	for branch, tasks := range inner {

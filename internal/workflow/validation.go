@@ -91,7 +91,7 @@ func (e evaluated) add(i int) {
 // apply validates data against s. On success it marks in outer which items or members s has checked. An enclosing schema needs that for
 // unevaluatedItems and unevaluatedProperties.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// The load-time check for circular references misses those under a property that is named like a schema keyword. Stop them here.
+	// Stop circular references here too. The check at load time misses a reference under a property that is named like a schema keyword.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}
@@ -287,7 +287,7 @@ func (v *validation) members(s *jsonschema.Schema, members map[string]any, seen 
 		if len(schemas) == 0 && s.AdditionalProperties == false && len(surplus) < maxNamed {
 			surplus = append(surplus, clip(name))
 		}
-		slices.SortFunc(schemas, func(a, b *jsonschema.Schema) int { return strings.Compare(b.Location, a.Location) }) // patterns come in map order
+		slices.SortFunc(schemas, func(a, b *jsonschema.Schema) int { return strings.Compare(b.Location, a.Location) }) // sort for a stable error message, because the patterns come from a map
 		if len(schemas) > 0 || s.AdditionalProperties != nil {
 			seen.add(i)
 		}

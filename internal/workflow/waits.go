@@ -82,7 +82,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend gives more time to calls whose late answer is overdue. It calls later for each new deadline.
+// Extend gives more time to calls whose late answer is overdue. The given function returns each call's new deadline.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {

@@ -58,7 +58,7 @@ type crashTrial struct {
 	judging sync.Mutex
 	bodies  map[string]string    // keyed by idempotency key
 	answers map[string][]string  // keyed by idempotency key
-	byWoken map[string]time.Time // when a process last made each call after waking from a freeze
+	byWoken map[string]time.Time // for each call, when it was last made by a process that had thawed from a freeze
 	links   []string             // links that still await their late answer
 	faults  []string
 }

@@ -26,7 +26,8 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 
 func hasAnswer(e *event.Event) bool { return e.Get(notation.ChoiceAttribute) != "" }
 
-// forwardsSendersAnswer reports whether s may be passing a Broker an approval decision that the event's sender forged.
+// forwardsSendersAnswer reports whether e may carry a forged approval decision from step s to the Broker. A decision is forged if the
+// event's sender set it.
 func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
 	if !flow.ContextIn(e).Run.SenderAnswer || isTriggerOf(s, broker) {
 		return false

@@ -349,7 +349,7 @@ type shares struct {
 
 type share struct {
 	held int
-	// released counts the records finished in the current measuring period. The next field holds the period's start.
+	// released counts the records that finished in the current measuring period, which began at share.since.
 	released int
 	since    time.Time
 }

@@ -168,7 +168,7 @@ func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk
 
 // toReply forwards the step's answer to its reply destination. At the end of a nested flow, it then returns to the outer flow.
 func (t *task) toReply(s *flow.Step) Outcome {
-	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // the caller is still unanswered, as after a redrive of a joined event
+	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // answer the caller if that has not happened yet, e.g. after a joined event was redriven
 		t.caller.answerCaller(s, t.at.Reply)
 		t.setEvent(flow.WithoutCaller(t.at.Event))
 		return Outcome{}
@@ -192,7 +192,7 @@ func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 		return EndAs(flow.Completed) // the subscription no longer has a reply destination
 	case s.ReplyBroker != nil:
 		return t.replyToBroker(s, answer)
-	case s.ReplyChannel != nil && s.ReplyChannel.IsWorkflow(): // pass on the reply count: the workflow may emit to the same Broker
+	case s.ReplyChannel != nil && s.ReplyChannel.IsWorkflow(): // keep counting replies, because the workflow may loop back to the same Broker
 		return t.published(s.ReplyChannel, t.out.publish(s, flow.ToReply, s.ReplyChannel, answer, repliesLeftHeader(t.chain.RepliesLeft)...))
 	case s.ReplyChannel != nil:
 		return t.published(s.ReplyChannel, t.out.publish(s, flow.ToReply, s.ReplyChannel, answer))
@@ -234,10 +234,10 @@ type sender struct {
 
 	replies budget.Replies
 	relay   relay
-	offered *earlyAttempt // holds the open span of an offer that no pod took; usually nil
+	offered *earlyAttempt // a trace span that was opened to run the step in a pod, if no pod took the event
 	local   payload.Local
 	permit  Permit    // permission for the current attempt under the step's per-key limit; usually nil
-	visit   Visit     // the current attempt, if its flow has a step that can sleep
+	visit   Visit     // lets the Waker track the current attempt; nil unless a step of the flow can scale to zero
 	intents []*Intent // one for each attempt at an unrepeatable call that may have reached its server
 }
 

@@ -339,10 +339,11 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo moves the event to step "to" by storing it there, or in memory if another process would move a stored event back.
+// moveOrGo moves the event from s to another step, normally by storing it at that step. If a process with a different flow version
+// would move the stored event back, the event is passed on in memory instead.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
-		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // keep the key's order: see strays.go
+		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // store the event, so that its key stays in order: see strays.go
 	}
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
 		// Go to the new step without storing the event. Another process runs a different version of the flow, and would move a stored

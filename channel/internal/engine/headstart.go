@@ -281,7 +281,7 @@ func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	return e
 }
 
-// mayGoAhead reports whether the next action is a step's first attempt, which alone may run before the record is stored.
+// mayGoAhead reports whether the task may continue before its record is stored. Only a step's first attempt may run that early.
 func (at *LegState) mayGoAhead(s *flow.Step) bool {
 	return at.Leg == flow.ToStep && at.Tried.None() && s.Can(flow.RunUnrecorded)
 }

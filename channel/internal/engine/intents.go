@@ -242,7 +242,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}
 	var lease string
 	if in.lease != nil {
-		lease = in.lease.ID() // include the lease in Route, because a join that is redone under a new lease may combine more answers
+		lease = in.lease.ID() // add the lease, because a join that is redone may combine more answers into a different event
 	}
 	return &Intent{sender: snd, timeout: min(eng.Timeout(s), Patience), note: intentNote{
 		intentName: intentName{

@@ -65,7 +65,8 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 // numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// redrivenHeader marks a redriven event in a key queue. redrivenLabel ends its numberHeader until the leader stores it again.
+// redrivenHeader marks a redriven event in a key queue. redrivenLabel is the suffix of that event's numberHeader, until the leader
+// rewrites the record.
 const redrivenHeader, redrivenLabel = "sidestep-redriven", ";redriven"
 
 func (l *keyQueues) header(number uint64) backend.Header {
@@ -261,7 +262,8 @@ func (l *keyQueues) remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// takeFirst dequeues r if it is first for its key. If not, it returns false, with r ready to be appended to the log again.
+// takeFirst removes r from its key's queue if r is at the front. Otherwise it prepares r to be appended to the log again, and returns
+// false.
 func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	number, _ := l.enter(r)
 	l.mu.Lock()

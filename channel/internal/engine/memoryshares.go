@@ -34,7 +34,7 @@ type MemoryShares struct {
 	taken   int64                      // the part of all.held that is charged to the Budget
 	byName  map[shareName]*memoryShare // a share is listed only while some MemoryHolder uses it
 	waiters []*shareWaiter
-	passing *MemoryHolder // the holder that may exceed its share once, by an amount not yet known
+	passing *MemoryHolder // the holder that is currently allowed one allocation of unknown size beyond its share
 	poll    *time.Timer   // set while there are waiters, because the Budget does not signal releases
 }
 

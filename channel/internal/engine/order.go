@@ -31,14 +31,14 @@ type order struct {
 	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
 	lostAt atomic.Int64
 
-	direct keyTasks // the keys whose event is being delivered without a queue
+	direct keyTasks // the keys with an event in flight that came straight from the channel's log, not from a queue
 	strays strays
 
 	loading sync.Mutex // held by the task that is loading the queues
 
 	mu        sync.Mutex
 	changed   sync.Cond  // signalled when storing drops to 0 or replacing is cleared
-	storing   int        // the number of tasks between begin and end
+	storing   int        // the number of tasks that have called order.begin but not yet order.end
 	replacing bool       // true while replace is running
 	keyQueues *keyQueues // nil until loaded
 }

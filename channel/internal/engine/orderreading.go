@@ -61,7 +61,7 @@ func (o *order) read(side *runner) error {
 			return ErrNotOurs
 		}
 		if l.known.Load() && time.Since(looked) >= readPause {
-			o.findRedriven(side.session, l, time.Now()) // keep up with the scan, so that a new event has few records to browse
+			o.findRedriven(side.session, l, time.Now()) // do this regularly, so that a new event need not wait for a long search
 			looked = time.Now()
 		}
 		switch err := side.admitBefore(checkTerm.C); {

@@ -20,12 +20,13 @@ import (
 //   - The ack of a queue's last event may be lost while acks in the channel's log survive. That event would be repeated after
 //     newer events. So the key's next event waits until the broker has processed the ack.
 
-// maxAckWait limits the wait for an ack while the broker answers, so that a record which it fails to remove cannot block a key.
+// maxAckWait is how long a key's next event waits for a reachable broker to process the previous ack. Without a limit, a record that
+// the broker never removes would block its key forever.
 const maxAckWait = 30 * time.Second
 
 // sideState is what the leader knows about the side log's records.
 type sideState struct {
-	turn  chan struct{}    // a lock for browsing, which guards after
+	turn  chan struct{}    // a lock that is held while browsing the log; guards the next field
 	after backend.Position // the last record browsed
 
 	mu     sync.Mutex
@@ -39,7 +40,8 @@ type sentAck struct {
 	at     time.Time
 }
 
-// receive is like enter, and keeps findRedriven from queueing the record again after its event is done.
+// receive is like keyQueues.enter, but also marks rec as read. Otherwise findRedriven could queue rec again after its event was
+// delivered.
 func (l *keyQueues) receive(rec *backend.Delivery) (number uint64, own bool) {
 	l.side.mu.Lock()
 	defer l.side.mu.Unlock()
@@ -69,7 +71,8 @@ func (o *order) browse(ctx context.Context, after backend.Position, show func(*b
 	return nil
 }
 
-// findRedriven queues the events of all redrives that had returned by the given time. It returns false if it cannot read the log.
+// findRedriven searches the side log for redriven events, and adds them to their keys' queues. It covers all redrives that finished by
+// the given time. It returns false if it cannot read the log.
 func (o *order) findRedriven(ctx context.Context, l *keyQueues, by time.Time) bool {
 	s, since := &l.side, by.Add(-letters.RedriveNotice)
 	if s.hasLookedSince(since) {
@@ -110,7 +113,7 @@ func (o *order) isSettled(ctx context.Context, l *keyQueues, key string) bool {
 	s.mu.Lock()
 	ack, sent := s.acks[key]
 	s.mu.Unlock()
-	if !sent || l.has(key) { // an event that joins a queue is acked in the side log too
+	if !sent || l.has(key) { // no wait is needed if the key has a queue: both events are then acked in the same log
 		return true
 	}
 	left := false

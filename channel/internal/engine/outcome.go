@@ -47,7 +47,7 @@ const (
 	StepGone                      // the step or its join has left the table
 	ChannelMissing                // the reply channel does not exist, but may appear in the next table
 	StoreAway                     // the payload store is unavailable, or a channel is full
-	OthersAway                    // the event waits for something else, such as a new table or a duplicate's call
+	OthersAway                    // the event waits for something else, e.g. a new table or a call made by a duplicate event
 	BackendAway
 	MustDetour // a subsystem has work to do first, such as adding a branch's answer to its join
 	DetourDone // the subsystem has finished Outcome.Detour, so delivery continues

@@ -55,7 +55,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		// The step was removed during its final attempt. Fail the event now, while our old table still has the step's name and sink.
+		// If the step was removed during its final attempt, fail the event now. Only our old table still has the step's name and sink.
 		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) {
 			return t.route(s, at.BeforeAttempt(s))
 		}

@@ -312,7 +312,7 @@ func (r *runner) holdsItsShare() bool {
 // errNotDue means that the next record is due so far ahead that the runner should sleep without a goroutine.
 var errNotDue = errors.New("not due yet")
 
-// awaitDue blocks the runner until rec is due. That costs the records behind rec little, as they are roughly in due order.
+// awaitDue blocks the runner until rec is due. That hardly delays later records, because the log is roughly sorted by due time.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
 	if IsPendingAnswer(&rec.Record) {

@@ -24,7 +24,7 @@ import (
 // Each log may have a different leader, so a leader finds strays by reading the logs. It reads them once after startup or an
 // edit, and repeatedly while events wait for strays.
 
-// aheadHeader marks a record that an edit has sent back to the first log of its Sequence.
+// aheadHeader marks a record that was moved back to its Sequence's first log because the flow was edited.
 const aheadHeader = "sidestep-ahead"
 
 // After a flow edit, an event pauses while older events with its key are moved. Those events can get ahead of it only if it waits in the
@@ -34,13 +34,13 @@ const (
 	maxStrayPause = 15 * time.Second
 )
 
-// strays caches a log leader's search for events that an edit may move.
+// strays caches the result of findStrays, the search for events that were stored before a flow edit and may have to move.
 type strays struct {
-	none atomic.Uint64 // the epoch of a table that is known to have no strays
+	none atomic.Uint64 // the configuration version (table epoch) in which no stray events were found
 
 	turn         chan struct{}   // a lock for the fields below
-	keys         map[uint32]bool // the blocked keys, by hashOfKey; false blocks only events that are new to the flow
-	edited       time.Time       // the time of the edit for which keys was built
+	keys         map[uint32]bool // hashes of the keys that must wait; if the value is false, only newly posted events wait
+	edited       time.Time       // the time of the flow edit that the map above applies to
 	since, again time.Time       // when the logs were first read for that edit, and when they may be read again
 }
 

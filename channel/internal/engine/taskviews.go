@@ -42,7 +42,7 @@ type Chain struct {
 	Started     time.Time // the start time for Tuning.CheckpointAfter
 	RepliesLeft int       // how many more times the current event may return to a Broker
 	Replay      string    // the value of the event's letters.ReplayAttribute; usually ""
-	OwnsInput   bool      // no earlier delivery of the record can have passed its payload on
+	OwnsInput   bool      // the input's payload may be deleted, because no earlier delivery can have forwarded it
 }
 
 // Chain returns the task's Chain, for the subsystem to keep up to date.
@@ -163,7 +163,7 @@ func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 // Notes returns the recorder of the task's history, or nil if none is recorded.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined records in the run history that the join at s no longer holds "part", the event of one branch.
+// Joined records in the run history that a branch's event has left the join at s.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)

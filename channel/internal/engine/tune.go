@@ -37,7 +37,7 @@ type Tuning struct {
 	LogQuota, PayloadQuota int64
 	// AnswerBase is the external base URL for LateAnswerPath, without a trailing slash. It defaults to the base of payload URLs.
 	AnswerBase string
-	// NoWake keeps steps that have scaled to zero from being woken ahead of their events.
+	// NoWake disables the early start of steps that have scaled to zero. Such a step then starts only when its event arrives.
 	NoWake bool
 }
 

@@ -75,7 +75,8 @@ func (t *task) beginsSleep() bool {
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether in-flight slots are scarce, while events with this key may be using them to wait behind this one.
+// holdsUp reports whether this event could stall the log by waiting in memory. Later events with its key would wait too, each in an
+// in-flight slot. That matters once more than half of the slots are in use.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }

@@ -17,7 +17,7 @@ type Holder struct {
 	last   Ref
 }
 
-// Holder returns a new Holder, which the caller must close. woken is the permit that the task already has, or nil if it has none.
+// Holder returns a new Holder, which the caller must close. Pass the permit that the task already has, or nil.
 func (lim *Limiter) Holder(woken *Permit) *Holder {
 	h := &Holder{lim: lim, granted: make(chan struct{}, 1), queued: map[Ref]Queue{}}
 	if woken != nil {

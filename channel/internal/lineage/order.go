@@ -135,7 +135,7 @@ func (o *Order) versionsIn(t *flow.Table) map[flowKey][]flow.Steps {
 	return all
 }
 
-// Edit records that this process is about to replace the first table with the second. Flush tells the other processes.
+// Edit records that this process is about to switch from the former table to the next table. Call Flush to tell the other processes.
 func (o *Order) Edit(notes *claimcheck.Checkroom, former, next *flow.Table) {
 	first, before := o.notes.Swap(notes) == nil, o.versionsIn(former)
 	for key, versions := range o.versionsIn(next) {
@@ -292,7 +292,7 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case f.times[e.Steps] != 0, known, e.Stored.IsZero():
 		return false
 	case e.Stored.UnixNano() >= since:
-		return true // stored after our version was applied, so assume a newer version whose timestamp is not yet written
+		return true // the event was stored after we applied our version, so assume that its unknown version is newer
 	}
 	// The event was stored before we applied our version, so the event's version is older. Pin that by giving it the lowest timestamp. The
 	// event may be stored again later, and its version must not look newer then.

@@ -46,7 +46,7 @@ func (p *Page) emitEnded() {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
 		p.emit("completed", data)
-	// Emit this only from the cancel command (whose page has no task), so that it happens once per run.
+	// Emit "cancelled" only for the operator's cancel command (p.task is nil), so that it is emitted once per run.
 	case e.Status == history.Cancelled && p.task == nil:
 		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:

@@ -27,7 +27,8 @@ const (
 	seqEnded
 )
 
-// seqOfDeath ranks the history entry of a run dead-lettered at the given time. The next odd number is left for its redrive.
+// seqOfDeath returns the sequence number for the history entry of a run that was dead-lettered at the given time. The number is even,
+// so that a redrive can use the next number.
 func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 
 // WorkflowFaulted is the event type that a workflow answers with when it raises an error.
@@ -54,7 +55,7 @@ type Page struct {
 	// identity is the entry's ID, a hash of its steps. Times are left out, so that work repeated after a crash gets the same ID.
 	identity uint64
 	answer   *event.Event // the run's most recent answer
-	input    *event.Event // see keepInput
+	input    *event.Event // a copy of the run's input, from which labels are computed: see keepInput
 	started  bool         // Start was called, so this page has the labels of the input
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash

@@ -73,7 +73,7 @@ func (ms *migrations) all() map[string]*Migration {
 	return maps.Clone(ms.byName)
 }
 
-// change adds the migrations in the given notices to the cache, and removes the migrations that are passed as gone.
+// change updates the cache. It adds the migrations that are encoded in notices, and removes the migrations in its other arguments.
 func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

@@ -114,7 +114,7 @@ func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 func withoutReplaced(all []StoredRun) []StoredRun {
 	branchOf := func(r *StoredRun) [4]string {
 		place := r.Step.UID
-		if r.Waits == AsDeadLetter || r.Waits == ForParts || r.Waits == ForFlow || r.Run.Entry == "" { // a run may have several of these
+		if r.Waits == AsDeadLetter || r.Waits == ForParts || r.Waits == ForFlow || r.Run.Entry == "" { // never merge these records, because one run can rightly have several of them
 			place = r.Cursor
 		} else if part := r.Step.Part; part.Flow != "" && !part.Parallel {
 			place = part.Flow
@@ -419,7 +419,7 @@ type StoredRun struct {
 	StoreNeed string
 	// NewerVersion is true if the run needs a newer version of its flow than this process has, and waits for a process that has it.
 	NewerVersion bool
-	// Letter is set for a dead letter. The step at which it failed may differ from For.
+	// Letter is set for a dead letter. The event may have failed at a step other than StoredRun.For.
 	Letter *letters.Letter
 	// Key and Subject identify a wait in a join: see join.Part. Missing names the parts that have not arrived.
 	Key, Subject string

@@ -41,7 +41,8 @@ type lease struct {
 	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the part whose arrival completed the wait, or nil, as after a timeout. The next field lists all parts' payloads.
+	// last is the part whose arrival completed the wait. It is nil if the wait ended in another way, such as a timeout. lease.payloads
+	// holds the payloads of all parts.
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // the wait is for a late answer

@@ -41,7 +41,8 @@ type pendingPart struct {
 	// goesOn means that the task has more to do after adding this part. So if the part completes the join, another task must deliver the
 	// joined event.
 	goesOn bool
-	// stored forces a write even of a join's last part, which is normally used from memory. A crash then cannot repeat the part's step.
+	// stored means that the part must be written to a log, so that a crash cannot repeat its step. Otherwise the part that completes a
+	// join is used straight from memory.
 	stored bool
 	// inInbox is set if the task read this part from the join's inbox.
 	inInbox bool
@@ -95,7 +96,7 @@ func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	// The event is past the branch's filter. If there had been a join at that time, the filter would have given the event a ticket.
 	case !s.Part.Filter:
 		return t.Chain().Replay == ""
-	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // here a missing entryHeader proves nothing
+	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // a missing entryHeader does not prove that such an event predates the join
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false

@@ -102,7 +102,7 @@ func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.
 	n, _ := links.Wait(ctx, key) // errors are ignored; a redrive then reuses the same link
 	v, _ := links.verdict(ctx, s, key)
 	e = links.CloseLink(ctx, s, e)
-	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // answered, and no duplicate was waiting: a redrive needs a new link
+	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // the link is used up and no duplicate event waits on it, so give a redrive a new link
 		e = flow.RunOf(e).NextRound().On(e)
 	}
 	return e

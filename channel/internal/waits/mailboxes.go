@@ -118,7 +118,7 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 		case engine.Undecided:
 			c.signals = whole.Pieces
 			if e = o.Position.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
-				c.woken = e // the run and its signals are all stored, so a crash would wake it in this same state
+				c.woken = e // a crash would restore this same state, because the run and its signals are all stored
 			}
 			t.reportJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 		}

@@ -22,7 +22,7 @@ type habits struct {
 	took    samples
 	choices map[int]float64
 	total   float64
-	settled time.Time // the time of the last forecast from this node that needed no timer
+	settled time.Time // when a forecast from this node last left no server to be woken later
 }
 
 // For each step, we count how often the event continues to the next step at once (goesOn), and how often the answer is delayed or missing
@@ -76,7 +76,7 @@ type forecast struct {
 	view  *flow.View
 	now   time.Time
 	left  int                   // how many more nodes may be visited
-	calls map[*sleeper]expected // the first call of each sleeper; nil while branches are only being measured
+	calls map[*sleeper]expected // the next expected call to each server; nil while only durations are estimated
 }
 
 type expected struct {
@@ -172,7 +172,7 @@ func (f *forecast) inOrder(first *node) (order []*node) {
 
 // pass predicts when an event leaves n.
 func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) {
-	// Ask the current view, because the engine also pauses steps by itself.
+	// Look up the step in the current table, because the engine may have paused it since the graph was built.
 	if s := f.view.Step(n.step.UID); p == before && (n.queued || !n.joins && (s == nil || s.Paused || s.Full() != nil)) {
 		return arrival{}, at.share
 	}

@@ -24,7 +24,7 @@ type key struct {
 type node struct {
 	*habits
 	step    *flow.Step
-	sleeper *sleeper // nil unless the node calls a server that can sleep
+	sleeper *sleeper // nil unless the node calls a server that can scale to zero
 	target  *egress.Target
 	byURL   bool // the call never bypasses the gateway
 
@@ -233,7 +233,7 @@ func (b *builder) addWorkflow(whole *node) {
 	s, w := whole.step, whole.step.Workflow
 	stages, known := b.former.stages[w.Definition]
 	if !known {
-		if p, err := workflow.Compile(w.Definition); err == nil { // its runs report the error
+		if p, err := workflow.Compile(w.Definition); err == nil { // ignore a compile error here, because the workflow's runs report it
 			stages = p.Stages()
 		}
 	}

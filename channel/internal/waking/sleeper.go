@@ -35,7 +35,7 @@ type Scale struct {
 	Activators func(host string) []egress.Activator
 }
 
-// Counts holds the totals of one server that can sleep.
+// Counts holds the metrics of one server that can scale to zero.
 type Counts struct {
 	Namespace, Host string
 	// Unused counts the wake-ups after which this process did not call the server.
@@ -53,11 +53,11 @@ type sleeper struct {
 	starts samples
 
 	calls    int       // calls in flight
-	waking   bool      // a waking is in flight
+	waking   bool      // a wake-up request is in flight
 	asked    time.Time // when a wake-up or a call triggered the current startup; zero once the server is ready
 	ready    time.Time // when its last start ended
 	answered time.Time // when it last answered
-	unusedAt time.Time // when the last waking counts as unused; zero once a call has begun
+	unusedAt time.Time // the last wake-up counts as unused if no call begins by this time; zero after a call
 	counts   Counts
 }
 
@@ -167,7 +167,7 @@ func (s *sleeper) callEnded(began time.Time, took, usual time.Duration, succeede
 	return waited
 }
 
-// Counts returns the totals of each server that can sleep.
+// Counts returns the metrics of each server that can scale to zero.
 func (w *Waker) Counts() []Counts {
 	w.mu.Lock()
 	defer w.mu.Unlock()

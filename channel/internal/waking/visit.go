@@ -18,10 +18,10 @@ type Visit struct {
 	key     key
 	node    *node
 	returns flow.Returns
-	queue   *atomic.Int64 // is 0 while the call waits in a limit's queue; nil afterwards
+	queue   *atomic.Int64 // points to 0 while a limit holds the call back; set to nil once the call is sent
 
 	began    time.Time
-	later    map[*sleeper]expected // the sleepers that are not due yet; nil before the first forecast
+	later    map[*sleeper]expected // the servers that will be woken later; nil before the first forecast
 	timer    *time.Timer           // nil if there is nothing more to do
 	outlives bool
 }
@@ -39,7 +39,7 @@ func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *
 		n.sleeper.callBegins(now)
 	}
 	switch {
-	case again: // a step that keeps failing must not keep the others awake
+	case again: // wake nothing on a retry, or a failing step would keep later steps from scaling to zero
 	case w.Off.Load(), !n.step.Unedited("", flow.WayOf(e)):
 	case n.queued:
 		v.queue, v.timer = called, time.AfterFunc(tick/2, v.ring)
@@ -102,7 +102,7 @@ func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (col
 	switch {
 	case v.key.leg != flow.ToStep, res.Err != nil && !h.Final:
 	case res.Reply != nil && engine.UntilDue(res.Reply) == 0, res.Err == nil && h.Pod != "" && n.step.NextInPod() != nil:
-		n.chose(goesOn) // a pod does not report the answers between its steps
+		n.chose(goesOn) // within a pod, assume that the step answered, because pods report only the last answer
 	default:
 		n.chose(staysBehind)
 	}

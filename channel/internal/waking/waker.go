@@ -79,7 +79,7 @@ func (w *Waker) Follow() {
 }
 
 func (w *Waker) rebuild() {
-	_ = panics.Contain(w.Logger, func() error { // after a panic, which is logged, the former graph stays
+	_ = panics.Contain(w.Logger, func() error { // a panic is logged, and the previous graph stays in use
 		w.graph.Store(build(w.Tables.Current(), w.graph.Load(), w.scales))
 		return nil
 	})
@@ -151,7 +151,7 @@ func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.D
 	for _, path := range flow.TasksOf(e) {
 		switch n := g.nodes[sleepsAt(s, path)]; {
 		case n == nil:
-		case len(n.inner) > 0: // a try waits for its next attempt
+		case len(n.inner) > 0: // the run is waiting to retry a "try" task, so that task's calls are still ahead
 			f.from(g, n, before, left, returns)
 		default:
 			f.from(g, n, after, left, returns)

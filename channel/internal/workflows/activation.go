@@ -36,7 +36,8 @@ const (
 	WorkflowFaulted   = recording.WorkflowFaulted
 )
 
-// drainAfter is how many checkpoint intervals a parallel loop may run before it lets its calls drain for a checkpoint.
+// drainAfter is how many checkpoint intervals a parallel loop may run without a checkpoint. The loop then starts no new iterations, so
+// that its calls finish and the run can be stored.
 const drainAfter = 10
 
 // foreignRunError reports that a stored run's signature cannot be verified. It wraps flow.ErrOtherKey.

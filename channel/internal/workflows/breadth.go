@@ -44,8 +44,8 @@ type breadthCounter struct {
 type breadthCount struct {
 	used   int64    // breadthCounter.clock at the last use
 	top    int      // the smallest depth seen
-	row    []uint32 // hashed IDs of the first breadthRow runs deeper than top; their events are not counted
-	starts int      // number of events sent by the runs that are deeper than top and not in row
+	row    []uint32 // hashed IDs of the first breadthRow recursive runs, which are exempt from MaxBreadth
+	starts int      // number of events sent by all other recursive runs
 }
 
 var breadthSeed = maphash.MakeSeed()

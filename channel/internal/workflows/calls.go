@@ -31,7 +31,7 @@ type call struct {
 	key     string
 	hosts   []string     // hosts that an HTTP request is allowed to reach
 	event   *event.Event // the event to send, if the effect calls a step or flow
-	replies int          // how many more events may start one another before that counts as a loop
+	replies int          // remaining hops before a chain of events is stopped as an endless loop
 	memory  memoryReservation
 
 	// State of a call that may be answered late. See answers.go.
@@ -46,13 +46,13 @@ type call struct {
 	fetching context.Context
 
 	attempt   engine.Attempt
-	visit     *waking.Visit     // nil unless the flow has a step that can sleep
+	visit     *waking.Visit     // nil unless a step of the flow can scale to zero
 	intent    *engine.Intent    // nil unless the call is unrepeatable
 	queued    *egress.QueueTime // time spent queued for the server; nil unless the workflow task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
 	again     bool // this attempt is a retry
-	retried   int  // earlier tries, added to the attempt number that users see
+	retried   int  // retries by a "try" task plus uncounted attempts; added to the displayed attempt number
 
 	result  egress.Result
 	outcome workflow.Outcome

@@ -215,7 +215,8 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// staleFor is how many checkpoint intervals a large run may put off its checkpoint, if it needs one to pick up a new configuration.
+	// staleFor is how many checkpoint intervals a large run may go without a checkpoint if its configuration is outdated. A run picks up a
+	// new configuration only at a checkpoint.
 	staleFor = 30
 	// maxPassing is how many newer runs may start before a long run is forced to checkpoint. The run's record can be acked only after a
 	// checkpoint, and on Kafka an old unacked record eventually blocks the log.

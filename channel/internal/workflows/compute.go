@@ -17,7 +17,8 @@ import (
 // maxComputing caps how many runs normally compute at once. This bounds the memory of expressions, which the budget does not track.
 const maxComputing = 8
 
-// budgetPerSlot sets how many runs may use a lot of memory at once (see workflow.Gate): one run for this many bytes of the memory budget.
+// budgetPerSlot limits how many runs may use a lot of memory at once. The limit is the memory budget divided by budgetPerSlot. See
+// workflow.Gate.
 const budgetPerSlot = 256 << 20
 
 // stalledAfter is how long a CPU turn may last before it counts as hung. Turns take 50 ms unless a library call hangs.
@@ -129,7 +130,7 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	return false
 }
 
-// The kinds of CPU work, each with what happens once such work has crashed the process MaxCrashes times.
+// These are the kinds of CPU work. Each line says what happens after such work has crashed the process MaxCrashes times.
 const (
 	toRun  = "run"  // dead-letters the event, or the run with its signals
 	toWake = "wake" // dead-letters the run as it was before waking

@@ -85,7 +85,7 @@ type crashWatch struct {
 	downUntil time.Time
 }
 
-// suspectStreak counts occurrences that are at most suspectResetAfter apart.
+// suspectStreak counts work that is suspected of causing a crash. The count restarts after a gap longer than suspectResetAfter.
 type suspectStreak struct {
 	first, last time.Time
 	n           int
@@ -233,7 +233,7 @@ type crashSuspect struct {
 
 	busy     chan struct{} // lock held during compute; guards the fields below
 	computed int           // number of computations in this process
-	replays  bool          // the run is replaying its call log, so computed is not incremented
+	replays  bool          // the run is replaying its call log, so its computations are not counted
 	deaths   int           // number of crashes while this work ran exclusively
 	diedAt   int           // sequence number of the furthest computation that crashed; reset to 0 once the work gets past it
 }

@@ -34,7 +34,7 @@ type activationFiles activation
 
 func (w *activationFiles) SignedURL(f *workflow.File, from time.Time, life time.Duration) (string, time.Time, error) {
 	base := w.rt.Links.AnswerBase()
-	if base != "" { // the public address routes only this path to the dispatchers
+	if base != "" { // put the URL under LateAnswerPath, the only path that the public address forwards to us
 		base += path.Clean(waits.LateAnswerPath)
 	}
 	return (*activation)(w).files().SignedURL(base, f, from, life)
@@ -138,7 +138,7 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 // there is nothing to delete. A run that failed keeps its files for its dead letter.
 func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict == engine.Failed && o.Position.Event == nil && w.run != nil && len(w.files().Owned(w.run.Files())) < len(w.run.Files()) {
-		w.SetEvent(w.At().Event.With(event.Attribute{Name: endedAttribute, Value: "true"})) // see Dropped
+		w.SetEvent(w.At().Event.With(event.Attribute{Name: endedAttribute, Value: "true"})) // keeps Runtime.Dropped from deleting files that the run has shared
 	}
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
@@ -146,14 +146,15 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		// Use the answer's own Payload object: it is marked if the answer is passed on, which prevents the deletion below.
+		// Use the answer's own Payload value. Forwarding the answer marks that value as in use, and the code below then keeps the file.
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
 		// A cancellation deletes the files listed in the run's stored state. That list is out of date by now, so clear it.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
-	// A redelivered input is normally kept, as it may have been passed on. The call log rules that out, so allow deleting it.
+	// Allow the input's payload to be deleted. After a redelivery it is normally kept, because an earlier delivery may have forwarded it.
+	// Here the call log proves that this did not happen.
 	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
 		w.Chain().OwnsInput = true
 	}
@@ -181,7 +182,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 
 // Dropped deletes the files of a run that an operator has dropped. e is the stored run or, if the run was never stored, its input.
 func (rt *Runtime) Dropped(ctx context.Context, s *flow.Step, e *event.Event) {
-	if s.Workflow == nil || e.Get(endedAttribute) != "" { // the run went on after e was stored, and may have shared its files
+	if s.Workflow == nil || e.Get(endedAttribute) != "" { // keep the files: the run continued after e was stored, and may have shared them
 		return
 	}
 	if e.Type == flow.StoredRunType {

@@ -24,7 +24,7 @@ func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.F
 	if w.run == nil {
 		return
 	}
-	if w.run.Lost = w.recordLoss; w.page == nil { // a loss is logged even without history
+	if w.run.Lost = w.recordLoss; w.page == nil { // set Lost first, so that a fork's failed branch is logged even if history is off
 		return
 	}
 	w.recordDefinition()

@@ -38,7 +38,7 @@ type limitedCalls struct {
 type limitedCall struct {
 	queue  limits.Queue
 	permit *limits.Permit
-	fresh  bool // refresh has dealt with the call
+	fresh  bool // activation.refresh has already checked the call for stale timestamps
 }
 
 // queueOf returns the limiter queue in which a call waits. The task and its target may both have a limit, but a call waits in only one

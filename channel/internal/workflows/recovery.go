@@ -207,7 +207,8 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	// The run was waiting for signals, which a duplicate may have taken. Store the run, but wake it at once to recheck the call log.
+	// The run was waiting for answers or events, and a duplicate of the run may have consumed them. Store the run, but wake it at once, so
+	// that it checks the call log again.
 	case r.left == noteParked:
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:

@@ -117,7 +117,7 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	// The run's next call log ID must be the same after a crash. So set it before adding the signals, which may differ.
+	// Set the run's next call log ID before adding the signals. The ID must be the same after a crash, when the signals may be different.
 	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e)))))
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {

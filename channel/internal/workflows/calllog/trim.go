@@ -19,7 +19,8 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// maxIdleMarks is the most end markers with which a log may be left unread, since the next run must then reread them all.
+	// maxIdleMarks is the number of end markers above which Trim keeps reading even an idle log. If the log went unread, the next run
+	// would have to reread all the markers.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.

@@ -99,7 +99,7 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Keep one namespace from taking more than half of the slots for waiting requests: it must hold fewer than remain free.
+	// A request may wait only if its namespace uses fewer slots than are still free. So no namespace can take more than half of the slots.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)

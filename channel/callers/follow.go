@@ -33,7 +33,7 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	return next, nil
 }
 
-// follow stores a redirect from c's answer to first's answer.
+// follow stores a redirect, so that caller c gets the answer of the other given caller.
 func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	text, err := json.Marshal(&answerNote{Follows: first.ID})
 	if err != nil {

@@ -71,7 +71,7 @@ func (c *Client) takeBody(
 	reply, err := event.FromFields(header, nil)
 	if err != nil {
 		// The header shows that this is not a valid event, so the body is not needed.
-		return replyBody{data: nil, whole: true, unread: true}, nil // drop err: the function result will find and handle it again
+		return replyBody{data: nil, whole: true, unread: true}, nil // ignore err: result() decodes the reply again and handles the error
 	}
 	began := time.Now()
 	t, err := c.takeLarge(ctx, r, times, reply, event.Incoming{Head: head, Rest: body, Length: length})
@@ -108,7 +108,7 @@ func (c *Client) takeStructured(
 	}
 	reply, err := event.FromFields(header, doc)
 	if err != nil || len(reply.Data) <= c.Payloads.Threshold() || r.ReplyMemory != nil && r.ReplyMemory.Take(int64(len(doc))) {
-		return replyBody{data: doc, whole: true, end: true}, nil // drop any err: the function result will find it again
+		return replyBody{data: doc, whole: true, end: true}, nil // ignore err: result() decodes the reply again and handles any error
 	}
 	data := reply.Data
 	reply.Data = nil

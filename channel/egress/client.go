@@ -237,7 +237,7 @@ type endpoint struct {
 	host, path string
 	server     string // host:port to call instead of the URL's, or ""
 	origin     Origin
-	tlsName    string // the name that the certificate of a chosen server must have
+	tlsName    string // the name to verify in the certificate when a pod is called directly
 	proxied    bool
 	pool       *pool
 	lane       *lane     // this endpoint's share of the server's concurrency limit

@@ -57,7 +57,7 @@ func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, he
 		return Result{Err: cmp.Or(cutOff, sendFailed(r.Target, ErrNoPod).Err)}
 	}
 	if res = send(e, nil); cutOff != nil && errors.Is(res.Err, ErrDial) {
-		res.Err = cutOff // ErrDial would claim that nothing was sent
+		res.Err = cutOff // report the earlier error, because ErrDial would claim that nothing was sent
 	}
 	return res
 }

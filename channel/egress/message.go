@@ -52,7 +52,7 @@ func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)
 }
 
-// newOutgoing returns the request body for e. data is the value returned by the function message.
+// newOutgoing returns the request body for e. Pass the bytes that message() returned.
 func newOutgoing(data []byte, e *event.Event, f Format) *outgoing {
 	o := &outgoing{data: data, length: int64(len(data)), structured: structured(e, f)}
 	if e.Payload == nil {

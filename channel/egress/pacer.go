@@ -15,7 +15,7 @@ type Pacer interface {
 }
 
 const (
-	// turnWait is how long Turn waits.
+	// turnWait is how long Pacer.Turn waits for the rate limit before it gives up.
 	turnWait = 3 * time.Second
 	// lateTurn is how much lost time the rate limiter catches up on, by shortening the next pause.
 	lateTurn = 20 * time.Millisecond
@@ -27,7 +27,7 @@ type pacer struct {
 
 	mu   sync.Mutex
 	last time.Time // scheduled time of the last turn
-	next time.Time // when the next turn is due, at the last turn's rate
+	next time.Time // when the next event may be sent, if the rate stays the same
 }
 
 // queue is a lock that waiters acquire in FIFO order.

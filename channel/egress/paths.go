@@ -10,7 +10,7 @@ import (
 // Each URL path that a workflow task calls gets its own share (lane) of the server's concurrency limit, so that one path cannot block the
 // others. A task with IDs in its URLs would get a new share for every call. So the lanes per task are capped, and further paths share one.
 const (
-	// A task gets separate concurrency shares for up to movingPaths responsive URL paths, and for up to maxPaths including stalled ones.
+	// movingPaths limits how many responsive URL paths of a task get their own lane. maxPaths is the limit including stalled paths.
 	movingPaths = 8
 	maxPaths    = 64
 )
@@ -49,7 +49,8 @@ func (l *lane) lend(path uint64) *lane {
 		}
 	}
 	switch {
-	case l.isBusy() && !l.stalled: // other paths already share l; join them, as one lane learns the server's capacity best
+	// If other paths are already sharing l, use it for this path too. A single lane learns the server's capacity best.
+	case l.isBusy() && !l.stalled:
 		return l
 	case moving >= movingPaths, idle < 0 && len(l.paths) == maxPaths:
 		return l

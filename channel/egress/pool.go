@@ -38,7 +38,7 @@ type pool struct {
 	limiter  *limiter
 	pacer    *pacer
 	forCalls bool
-	chosen   atomic.Pointer[pool] // the pool of the server that was last called in place of addr
+	chosen   atomic.Pointer[pool] // the pool of the pod that was last called directly, bypassing addr
 
 	mu     sync.Mutex
 	idle   []*conn // most recently used last
@@ -270,7 +270,7 @@ type buffers struct{ inboxes, outboxes sync.Pool }
 type inbox struct {
 	reader *bufio.Reader
 	header fasthttp.ResponseHeader
-	fields []event.Attribute // the fields of header; they alias its memory
+	fields []event.Attribute // the parsed response headers; they point into inbox.header's memory
 }
 
 func (b *buffers) inbox() *inbox {

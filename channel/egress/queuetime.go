@@ -48,5 +48,5 @@ func (q *QueueTime) stop() {
 	q.waited, q.since = q.waited+time.Since(q.since), time.Time{}
 }
 
-// Queued returns Waited in whole milliseconds, for display. Taking a free slot lasts microseconds, which is no wait to show.
+// Queued returns r.Waited in whole milliseconds, for display. Rounding down hides the microseconds that it takes to get a free slot.
 func (r *Result) Queued() time.Duration { return r.Waited.Truncate(time.Millisecond) }

@@ -33,7 +33,7 @@ type Replicas interface {
 	Await(ctx context.Context, key string, limit int) (Replica, error)
 	// Present returns a channel that is closed once there is a pod, free or not.
 	Present() <-chan struct{}
-	// SetLimit overrides the limit of all calls that have one, including the calls that already wait.
+	// SetLimit replaces the per-pod limit for all calls, including calls that are already waiting. Calls without a limit stay unlimited.
 	SetLimit(limit int)
 }
 
@@ -102,7 +102,8 @@ func (c *Client) SetLimits(t *Target) {
 	if w := c.routeTo(e, t.MaxInFlightPerPod); w.replicas != nil {
 		w.replicas.SetLimit(cmp.Or(t.MaxInFlightPerPod, math.MaxInt))
 	}
-	if l := e.pool.limiter; l.asked.Load() != int64(c.MaxConnsPerHost) { // otherwise nothing was sent under MaxInFlight
+	// Leave the limiter alone while it has the default limit, which means that no request has been sent with a MaxInFlight.
+	if l := e.pool.limiter; l.asked.Load() != int64(c.MaxConnsPerHost) {
 		l.limitTo(cmp.Or(t.MaxInFlight, c.MaxConnsPerHost))
 	}
 }

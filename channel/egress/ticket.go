@@ -18,7 +18,7 @@ type Ticket interface {
 // slot is the capacity that a request holds while it is in flight.
 type slot struct {
 	lane    *lane
-	pod     Replica // reserved in advance under a per-pod limit; nil once it is called
+	pod     Replica // the pod reserved under a per-pod limit; nil once the request is sent to it
 	waited  time.Duration
 	outlier bool // see Replica.End
 }
@@ -29,14 +29,15 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 		s.pod.End(HealthUnknown)
 	}
 	if s.outlier && (o == crowded || o == hungUp) {
-		o = keyPaused // treat the bad pod like a paused key, so that it does not lower the limit for all pods
+		o = keyPaused // use an outcome that does not lower the shared limit, because only this pod is failing
 	}
 	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
 }
 
 // acquire waits for a concurrency slot for r. For a workflow's HTTP call, pass its URL path. For an event, pass the target's rate limit.
 func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
-	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0 // no adaptive limit is needed for such servers
+	// Bypass the adaptive concurrency limit if the server reports overload itself (Request.Quiet), or has only a per-pod limit.
+	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, w, path, rate, free)
 	}

@@ -23,8 +23,8 @@ type standard struct {
 
 	mu     sync.Mutex
 	kept   *http.Transport      // reuses connections
-	made   time.Time            // when that transport was created
-	direct map[string]*standard // for chosen servers, by endpoint.tlsName
+	made   time.Time            // when the transport "kept" was created
+	direct map[string]*standard // transports for calling pods directly, keyed by endpoint.tlsName
 }
 
 func (s *standard) clone() *standard {

@@ -47,7 +47,7 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 		return err
 	}
 	stay := hangUpAtActivator
-	if !e.lean || via.Address == "" { // use the URL, as the events do
+	if !e.lean || via.Address == "" { // send the request to the target's URL, like an event, instead of to the activator
 		via, stay = Activator{}, hangUpAfter
 	}
 	request, hangUp := context.WithCancel(ctx)
@@ -70,12 +70,12 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 	resp, err := e.standard.once.RoundTrip(req)
 	if err != nil {
 		if request.Err() != nil && ctx.Err() == nil {
-			return nil // we hung up
+			return nil // not a failure: we cancelled the request on purpose after sending it
 		}
 		return err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode > http.StatusBadRequest { // queue-proxy answers 400
+	if resp.StatusCode > http.StatusBadRequest { // 400 counts as success, because Knative's queue-proxy answers the probe with it
 		return fmt.Errorf("%w: status %d", ErrStatus, resp.StatusCode)
 	}
 	return nil

@@ -39,7 +39,7 @@ type base64Reader struct {
 	src  io.Reader
 	raw  [24 << 10]byte // a multiple of 3, so that only the last chunk is padded
 	text [32 << 10]byte
-	left []byte // the unread part of text
+	left []byte // the encoded bytes that have not been read yet
 	err  error
 }
 

@@ -104,7 +104,8 @@ func nesting(tokens []antlr.Token) (deepest int) {
 				around, outer = outer[n], outer[:n]
 			}
 			depth = around
-		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE: // keep depth: a call's "(" may follow
+		// A name does not reset the depth, because the "(" of a function call may follow.
+		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE:
 		default:
 			depth = around
 		}

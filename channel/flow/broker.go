@@ -10,7 +10,7 @@ type Broker struct {
 	Channel  *Channel
 	triggers []*Step // the steps of all Triggers and listening workflows
 	index    *filter.Index
-	// These are the Triggers that a sidecar may call without going through the Broker, and their steps by UID.
+	// followers lists the Triggers that a sidecar may call without going through the Broker. byUID holds their steps.
 	followers []Follower
 	byUID     map[string]*Step
 

@@ -195,7 +195,7 @@ func (t *Tables) Edits(uid string) Edits {
 // keep their times from the given map.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
-	held := make(map[string]bool) // steps of deleted flows that still have events; recreating one counts as a change
+	held := make(map[string]bool) // steps of deleted flows that still have events; recreating such a step is an edit
 	for _, c := range former.table.Held {
 		for _, s := range c.Subscriptions {
 			held[s.UID] = s.Part.Flow != ""

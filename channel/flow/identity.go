@@ -123,7 +123,7 @@ func (v *View) addIdentities() {
 		case s.answersInsideFlow():
 		case s.Part.Flow == "", s.Kind == PassesOn, s.Part.Parallel && !s.JoinsAnswer():
 			s.exit = s.identity
-		default: // use the flow's name, so that the exit does not depend on which step is last
+		default: // use the flow's name, so that later idempotency keys do not depend on which step is last
 			s.exit = scope.Of(s.Namespace, s.Part.Flow)
 		}
 	}

@@ -104,7 +104,7 @@ func (s *Subscription) IsBranch() bool { return s.Part.Parallel && !s.Part.Filte
 // LacksFilter reports whether s is the placeholder for a branch without a filter, and just forwards events to the branch.
 func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn() || s.Reply == nil) }
 
-// JoinsAnswer reports whether the answer of s is a part of a join.
+// JoinsAnswer reports whether s is a branch of a Parallel that merges the answers of its branches.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 
 // takesPart reports whether s's answer to an event must wait to be joined. Only events with a ticket for this join do; the merged event

@@ -193,7 +193,7 @@ func (r *row) has(c *Channel, s *Subscription) bool {
 	}
 }
 
-// join adds a step to its flow's row, if it is part of a flow.
+// join adds a step to its flow's list of steps, if the step belongs to a flow.
 func (all rows) join(one *Step) {
 	one.row = all[one.rowKey()]
 	if one.inRow = one.row.has(one.Channel, one.Subscription); one.inRow {

@@ -102,7 +102,7 @@ func (r Run) Key(texts ...string) string {
 	return scope.Key(r.Scope, texts...)
 }
 
-// After returns the Run for the answer of step s, with a new scope if the answer leaves the flow.
+// After returns the Run for the answer of step s. If the answer leaves the flow, the Run gets new idempotency keys.
 func (r Run) After(s *Step) Run {
 	switch s.exit {
 	case "":

@@ -98,7 +98,7 @@ type Chain struct {
 	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
 	Memo atomic.Value
 
-	steps     []*Step          // parallel to Steps
+	steps     []*Step          // steps[i] is the Step for the subscription Steps[i]
 	followers map[string]*Step // the steps of Followers, keyed by UID
 }
 

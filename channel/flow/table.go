@@ -139,7 +139,7 @@ func (c *Channel) Log() backend.Log {
 	return backend.Log{Name: c.Namespace + "/" + c.Name, Ordered: c.Ordered, Replicas: c.Replicas, Retention: c.Retention}
 }
 
-// Subscription is a cursor in a channel's log: where its events go, and how.
+// Subscription is a reader of a channel's log. It says where the events are delivered, and how.
 type Subscription struct {
 	// UID permanently identifies the Subscription, and names its consumer group in the log.
 	UID string

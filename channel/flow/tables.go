@@ -143,7 +143,7 @@ type reach struct {
 	brokers map[*Broker]bool
 }
 
-// add adds the steps and logs that a task at s may reach.
+// add adds the steps and logs that an event at step s may reach.
 func (r *reach) add(s *Step) {
 	if s == nil || r.steps[s] {
 		return

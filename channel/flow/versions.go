@@ -22,7 +22,7 @@ type Version struct {
 	Replies Steps `json:",omitempty"`
 }
 
-// versions returns the row's remembered versions. r may be nil.
+// versions returns the flow's version history. r may be nil.
 func (r *row) versions() []Version {
 	if r == nil {
 		return nil
@@ -35,7 +35,7 @@ func (r *row) setVersions(all []Version) {
 	r.past.Store(&all)
 }
 
-// remember appends the row's current version to its history.
+// remember appends the flow's current version to its history.
 func (r *row) remember(addresses []string, replies Steps) {
 	past := r.versions()
 	if n := len(past); n > 0 && past[n-1].Steps == r.sums {

@@ -99,7 +99,8 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether an event in s's log was stored under the flow's current version. The arguments are the versions in its record.
+// Unedited reports whether an event in s's log was stored under the flow's current version. Pass the flow versions from the event's
+// record.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {

@@ -20,7 +20,8 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	if w, _ := wishOf(x.request); w.any() {
 		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
 	}
-	if x.request.Field(flow.ContextHeader) != "" { // this header grants access to channels behind an approval, and is signed for one event only
+	// Refuse the context header on a batch. It grants access to channels behind an approval step, but its signature covers only one event.
+	if x.request.Field(flow.ContextHeader) != "" {
 		return Refuse(http.StatusBadRequest, "a batch cannot have the header "+flow.ContextHeader)
 	}
 	events, err := event.SplitBatch(b.bytes, maxBatch+1)

@@ -106,7 +106,7 @@ func (x *exchange) read() (whole *body, _ error) {
 		length = 0 // allocate nothing for a large body, which is streamed to the payload store later
 	}
 	defer func() {
-		if whole == nil { // after an error or a panic
+		if whole == nil { // free the body only after an error or a panic
 			b.free()
 		}
 	}()

@@ -17,7 +17,8 @@ func (x *exchange) inflates() bool {
 		(x.parsesInput() || event.IsStructured(x.request.Fields))
 }
 
-// parsesInput reports whether the channel is a workflow that takes its input as a value. Other workflows decompress it in their runs.
+// parsesInput reports whether the channel belongs to a workflow that parses its input. Other workflows receive the input unchanged, and
+// decompress it during the run.
 func (x *exchange) parsesInput() bool {
 	return x.channel.IsWorkflow() && (!x.channel.KeepsInput || x.channel.Webhook != nil)
 }
@@ -36,7 +37,7 @@ func (x *exchange) inflate(b *body) error {
 	case err != nil:
 		return err
 	}
-	if len(data) <= cap(b.bytes) { // copy into the pooled buffer, so that a smaller one does not replace it
+	if len(data) <= cap(b.bytes) { // keep the pooled buffer if the data fits, so that the pool does not get a smaller buffer
 		data = append(b.bytes[:0], data...)
 	}
 	b.bytes, x.request = data, without{x.request, "content-encoding"}

@@ -14,7 +14,7 @@ func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	return p
 }
 
-// Names returns the two keys that were passed to EventPart. It also works for an event in a mailbox.
+// Names returns the two keys that were passed to EventPart, even after the event has been forwarded to a run's own key (its mailbox).
 func (p *Part) Names() (name, usual Key) {
 	all := slices.Collect(p.Keys.All())
 	if len(all) == 0 {

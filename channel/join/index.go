@@ -74,8 +74,8 @@ type index struct {
 
 	// ended is the set of recently consumed parts. A part's value is true once its "consumed" record has been read from the journal.
 	ended map[ref]bool
-	order []endedAt // the entries of ended, oldest first
-	ends  uint64    // total number of parts ever added to order
+	order []endedAt // the recently consumed parts, oldest first
+	ends  uint64    // total number of parts ever added to index.order
 	// unmarked holds parts whose duplicate was appended to the journal after their "consumed" marker. That marker will be trimmed before
 	// the duplicate, which would then look unprocessed after a restart. So Trim writes a new marker for each.
 	unmarked map[ref]struct{}
@@ -150,7 +150,8 @@ func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	// Register the events that the run listens for. Do so even if the run is already in the index, because its newest copy decides.
+	// Register the events that the run listens for. Do so even if the run is already in the index, because the list in its newest record
+	// replaces the earlier list.
 	if p.Role == RunRole {
 		x.listen(h, p)
 	}

@@ -17,7 +17,7 @@ import (
 // trimmed it. The Journal must be reopened.
 var ErrMoved = errors.New("the journal of a join has moved")
 
-// These limit the appended records that stay in memory until read back. Exceeding either forces that read (CatchUp).
+// Appended records stay in memory until CatchUp reads them back from the log. Exceeding either of these limits forces a CatchUp.
 const (
 	unreadBytes   = 8 << 20
 	unreadRecords = 8192

@@ -43,7 +43,7 @@ func (p *Part) IsAnswer() bool { return p.ID == answerID }
 // IsLate reports whether p is an AcceptedPart or an AnswerPart.
 func (p *Part) IsLate() bool { return p.ID == acceptedID || p.ID == answerID }
 
-// IsLateAnswer reports whether w is about the late answer of a step. Its Pieces are then the event and the answer.
+// IsLateAnswer reports whether w is the wait for a step's callback. Its Pieces are then the step's input event and the answer.
 func (w *Whole) IsLateAnswer() bool { return w.First.IsLate() }
 
 // AddAnswer is like Add, for an AnswerPart. It does nothing if the key already has an answer, or its wait is ending or over.

@@ -30,7 +30,7 @@ func LimitedPart(k Key, id string, now time.Time, lines string) Part {
 	return p
 }
 
-// WaitIn marks p as also waiting for a permit, in the limiter queues that "lines" encodes.
+// WaitIn marks p as also waiting for a rate or concurrency limit. The argument is the encoded list of queues in which p waits.
 func (p *Part) WaitIn(lines string) {
 	if p.Name, p.Lines = limitedName, lines; p.Deadline.IsZero() {
 		p.Deadline = p.Since.Add(limitedWait)

@@ -39,7 +39,8 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		// Remember the part as consumed. With true, a duplicate in the journal gets a new marker (see index.unmarked).
+		// Remember the part as consumed. The value true makes Trim write a new "consumed" record if the journal holds a duplicate of the
+		// part; see index.unmarked.
 		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}

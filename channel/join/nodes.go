@@ -17,7 +17,7 @@ type node struct {
 	size     uint32 // record size in bytes
 	next     handle
 	due      tick  // first node only: the key's earliest deadline, or 0 if it is ready now
-	at       int32 // first node only: index in the dues heap, or -1 (leased) while the key is leased
+	at       int32 // first node only: index in the heap of deadlines, or -1 while the key is leased
 	limited  bool  // see Part.IsLimited
 }
 

@@ -90,7 +90,7 @@ func (id ID) once() bool { return id&onceBit != 0 }
 
 func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSlots }
 
-// Outcome is the result of a branch, or of the wait for a type.
+// Outcome is the result of a Parallel's branch, or of a Trigger's wait for one event type.
 type Outcome string
 
 // The values of Outcome. Ordinary parts are stored with one of the first four.

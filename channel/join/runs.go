@@ -159,7 +159,7 @@ func (x *index) mustTake(p *Part, others int) bool {
 	return p.Role == EventRole && others < MaxPartsPerKey && x.listeners.first[p.Key] != nil
 }
 
-// Listeners returns the mailboxes of the runs that listen to the key of an event.
+// Listeners finds the workflow runs that listen for events with key k. It returns each run's own key (its mailbox).
 func (j *Journal) Listeners(k Key) (mailboxes []Key) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -57,7 +57,7 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 	return slots
 }
 
-// AwaitsAnswer reports whether p is either a run in its mailbox, or an event that waits for its step's late answer.
+// AwaitsAnswer reports whether p is a waiting workflow run, or an event that waits for its step's callback.
 func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
 // IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.

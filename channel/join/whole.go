@@ -73,7 +73,7 @@ func Assemble(parts []Piece, names []string) *Whole {
 	return w
 }
 
-// Late reports whether all parts are Late.
+// Late reports whether Part.Late is set on every part that is not missing.
 func (w *Whole) Late() bool {
 	return !slices.ContainsFunc(w.Pieces, func(p Piece) bool { return p.Outcome != Missing && !p.Late })
 }

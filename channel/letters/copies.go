@@ -16,7 +16,7 @@ import (
 // and the letter itself does not show that. So a note is stored before a second copy can arise, and the files of a run with such
 // a note are left to the sweeper. The note is global, because older releases delete other notes after a day.
 
-// copyNote returns the name of the note for e's run, or "" if dropping e would delete no files.
+// copyNote returns the name of the note that marks e's run as possibly duplicated. It returns "" if dropping e would delete no files.
 func (st *Store) copyNote(s *flow.Step, e *event.Event) string {
 	if s.Workflow == nil || st.Codec.Claims == nil || e.Payload == nil && e.Get(payload.RenewAttribute) == "" {
 		return ""
@@ -25,7 +25,8 @@ func (st *Store) copyNote(s *flow.Step, e *event.Event) string {
 	return fmt.Sprintf("copied-%.16x", sha256.Sum256(fmt.Appendf(nil, "%q%q%q", s.Channel.LogName(), run.Source, run.ID)))
 }
 
-// NoteCopy records that e's run may have a second record besides a dead letter at s.
+// NoteCopy records that e's run may exist both as a dead letter at s and as another record. Dropping the dead letter then keeps the
+// run's files.
 func (st *Store) NoteCopy(ctx context.Context, s *flow.Step, e *event.Event) error {
 	if name := st.copyNote(s, e); name != "" {
 		return st.Codec.Claims.Room().PutGlobalNote(ctx, name, nil, st.KeptFor(s.Channel)+claimcheck.NoteTTL)
@@ -36,7 +37,8 @@ func (st *Store) NoteCopy(ctx context.Context, s *flow.Step, e *event.Event) err
 // ownsFiles reports whether the dead letter e has files, and is known to be the only record of its run.
 func (st *Store) ownsFiles(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	name := st.copyNote(s, e)
-	if name == "" || flow.RunOf(e).Redrives > 0 { // the note of an earlier redrive may have expired
+	// Assume that a redriven run has another copy, because the note that the redrive stored may have expired.
+	if name == "" || flow.RunOf(e).Redrives > 0 {
 		return false
 	}
 	_, err := st.Codec.Claims.Room().GlobalNote(ctx, name)

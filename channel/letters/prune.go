@@ -83,7 +83,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		// Clear "full", so that a full store costs only one side log per pass. The next pass checks whether that freed enough space.
+		// Delete only one side log per pass on account of a full store. The next pass checks whether that freed enough space.
 		all, full = all-sizes[i], false
 	}
 	return nil

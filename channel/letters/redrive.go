@@ -34,7 +34,8 @@ const lettersAtOnce = 256
 // returns, so that no event that is accepted afterwards overtakes the redriven events of its key.
 const RedriveNotice = time.Second
 
-// redriveNumbers gives redriven events their places in key queues. The numbers are odd, because a leader's numbers are even.
+// redriveNumbers generates the numbers that order redriven events among the waiting events of the same key. The numbers are odd, so
+// that they never collide with the even numbers that the engine assigns.
 type redriveNumbers struct {
 	mu   sync.Mutex
 	last uint64
@@ -83,7 +84,7 @@ type clearing struct {
 	act      func(l *letterLog, rec *backend.Delivery, letter *Letter) error
 	ending   flow.Ending
 	progress progressReporter
-	late     lateBranches // of the current log
+	late     lateBranches // the late branch answers in the log that is being processed
 }
 
 func (st *Store) clear(ctx context.Context, c *clearing) error {
@@ -138,7 +139,9 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 			}
 			if letter := st.letterOf(rec, l); l.has(&c.choice, &letter) {
 				if o.Only[rec.Position()] = true; joins && c.late.add(&letter, previous, rec.Position()) {
-					o.AtOnce = 0 // a late answer may be removed only once the joined event before it is stored
+					// Move the letters one at a time. A late answer is merged into an earlier letter, and may be removed only once the merged event is
+					// stored.
+					o.AtOnce = 0
 				}
 			} else {
 				c.progress.note(func(p *LetterProgress) { p.Looked++ })
@@ -273,7 +276,7 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if err != nil {
 		return err
 	}
-	// Go on without the note if the payload store is full, because a redrive is how its room is freed.
+	// Record that the run may now exist twice. Go on even if the payload store is too full for that, because redriving frees space there.
 	if err := st.NoteCopy(st.Working, l.step, letter.Event); err != nil && !errors.Is(err, claimcheck.ErrFull) {
 		return fmt.Errorf("%w, as the payload store is away: %w", errStays, err)
 	}

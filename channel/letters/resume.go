@@ -24,7 +24,7 @@ type replayPosition struct {
 // replayCursor skips the events that an interrupted replay has sent, and tracks how far this replay has come.
 type replayCursor struct {
 	since, until int64  // in Unix microseconds
-	nonce        uint64 // mixed into run identities: a new replay starts new runs, and a resumed replay keeps its keys
+	nonce        uint64 // gives each replay its own runs and idempotency keys; a resumed replay reuses it
 	start, read  replayPosition
 
 	// Events finish out of order. All events before "sent" are done, and "ahead" holds the later ones that are done too. Both fields are

@@ -76,9 +76,9 @@ type retainedLog struct {
 	making chan struct{} // non-nil while the log is being created; closed when that ends
 	size   int64         // bytes that this process has written to the log
 	shut   time.Time     // retention is suspended until this time
-	away   time.Time     // when the first event since the last success timed out, or zero
+	away   time.Time     // when the current series of temporary failures began; zero after a success
 	lost   tally
-	// records and all count the records and bytes that this process has ever stored, to estimate the average record size.
+	// These fields count the records and bytes that this process has ever stored, to estimate the average record size.
 	records, all int64
 }
 
@@ -196,7 +196,8 @@ func (k *retained) currentPart(ctx context.Context, s *flow.Step, large bool) (p
 
 func (k *retained) make(s *flow.Step, p part, over chan struct{}) {
 	err := backend.EnsureSideLog(k.store.Working, k.store.Backend, sidelog.Name(s, p.purpose()))
-	again := mayPass(err) && sleep.For(k.store.Working, storePause) // an event that still waits makes the next attempt
+	// After a temporary error, pause briefly. Any event that is still waiting for the log then tries to create it again.
+	again := mayPass(err) && sleep.For(k.store.Working, storePause)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(s.UID, p.large)
@@ -229,7 +230,7 @@ func (k *retained) added(s *flow.Step, p part, size int64) {
 	}
 }
 
-// mayPass reports whether err means that the backend is slow or away, rather than that it refuses.
+// mayPass reports whether err is temporary, because the backend is slow or unreachable.
 func mayPass(err error) bool {
 	return backend.Transient(err) || errors.Is(err, context.DeadlineExceeded)
 }
@@ -239,7 +240,8 @@ func (k *retained) failed(s *flow.Step, large bool, err error) {
 	k.store.Observer.End(&flow.End{Ending: flow.Unretained, Log: s.Channel.LogName(), UID: s.UID})
 	k.mu.Lock()
 	l := k.log(s.UID, large)
-	if mayPass(err) { // every event of a pause is lost for replay, so the pause grows only as the outage lasts
+	// Suspend retention only for as long as the outage has lasted so far, because events delivered meanwhile can never be replayed.
+	if mayPass(err) {
 		l.away = cmp.Or(l.away, time.Now())
 		l.shut = time.Now().Add(min(time.Since(l.away), retainPause))
 	} else if !errors.Is(err, errShut) && !errors.Is(err, backend.ErrTooLarge) && !errors.Is(err, event.ErrPayloadGone) {

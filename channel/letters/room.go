@@ -34,7 +34,7 @@ const (
 	// than 1/minSharers of it. DefaultDeadLetterBytes per step is always allowed.
 	lettersPart = 2
 	minSharers  = 4
-	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
+	// defaultShare is how many bytes of dead letters a step may keep if the size of the store is unknown.
 	defaultShare = 1 << 30
 
 	// Fractions of a step's dead letter capacity. A warning is logged when usage reaches nearlyFull. A paused step resumes when

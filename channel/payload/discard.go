@@ -227,7 +227,9 @@ func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bo
 	}
 	return func(d *discard) bool {
 		k := key{d.Source, d.Group}
-		if gone[k] { // no ack can be checked, but none is needed if the whole channel was drained and deleted
+		// The log or group is gone, so the ack cannot be verified. Deleting the payload is still safe if the whole channel was drained and
+		// deleted.
+		if gone[k] {
 			return d.last && q.tables.Current().ByLog(d.Log) == nil
 		}
 		at, known := oldest[k]

@@ -52,7 +52,7 @@ type opened struct{ io.ReadCloser }
 
 func (o *opened) Read(p []byte) (int, error) {
 	n, err := o.ReadCloser.Read(p)
-	if err != nil && err != io.EOF { // not errors.Is: a wrapped io.EOF is an error
+	if err != nil && err != io.EOF { // compare with !=, because a wrapped io.EOF is a real failure
 		err = Error(err)
 	}
 	return n, err
@@ -66,7 +66,7 @@ type openedChunks struct {
 
 func (o *openedChunks) Next(most int) ([]byte, error) {
 	p, err := o.chunks.Next(most)
-	if err != nil && err != io.EOF { // not errors.Is: a wrapped io.EOF is an error
+	if err != nil && err != io.EOF { // compare with !=, because a wrapped io.EOF is a real failure
 		err = Error(err)
 	}
 	return p, err

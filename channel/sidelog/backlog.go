@@ -96,7 +96,7 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 			return all, err
 		}
 		switch {
-		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // not backlog, and they keep no payload alive
+		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // skip: these records are not backlog, and need no stored payload
 		case IsLater(purpose):
 			all.Later = Sum(all.Later, lag)
 		case purpose == JoinJournal:
@@ -112,7 +112,7 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 	return all, nil
 }
 
-// sideLogsOf returns the side logs of the groups' logs, and perhaps others.
+// sideLogsOf returns the side logs of the channels that the groups read. The result may include other channels' side logs.
 func sideLogsOf(ctx context.Context, b backend.Admin, groups []Group) ([]string, error) {
 	logs := make([]string, len(groups))
 	for i := range groups {

@@ -51,7 +51,7 @@ func Queues(partition int) string {
 	return retryPrefix + strconv.Itoa(partition) + backend.OrderedSuffix
 }
 
-// HasQueues reports whether a purpose comes from Queues.
+// HasQueues reports whether a side log with this purpose holds the waiting keyed events of an ordered channel; see Queues.
 func HasQueues(purpose string) bool {
 	return strings.HasPrefix(purpose, retryPrefix) && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }

@@ -120,7 +120,7 @@ type orderMember struct {
 	sub    backend.Subscription
 	frozen bool // the member acks only when the test tells it to
 
-	// The checker's lock guards these.
+	// The checker's lock guards the fields below.
 	gone bool
 	held []*backend.Delivery
 }

@@ -271,7 +271,7 @@ func sideLogBrowsedWhileItGrows(f *fixture) {
 		f.must("Browse", readOn())
 	}
 	f.eventually("each record is shown once", func() error {
-		if err := readOn(); err != nil || shown == 1+writers*each { // the 1 is the record that the log was set up with
+		if err := readOn(); err != nil || shown == 1+writers*each { // add 1 for the record that the setup published
 			return err
 		}
 		return fmt.Errorf("%d of %d are shown", shown, 1+writers*each)

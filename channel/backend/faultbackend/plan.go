@@ -55,7 +55,7 @@ type Action int
 const (
 	// Pass lets the call through. It is the zero Action.
 	Pass Action = iota
-	// Fail does nothing and reports Fault.Err.
+	// Fail skips the call and returns Fault.Err.
 	Fail
 	// LoseConfirmation simulates a lost response: the call succeeds, but returns Fault.Err. A record that Receive loses this way stays
 	// unacked until the subscription closes.

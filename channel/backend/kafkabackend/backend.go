@@ -110,7 +110,7 @@ func (b *Backend) shut() {
 	b.end(fmt.Errorf("kafka: %w", backend.ErrClosed))
 	b.cluster.Close()
 	b.goroutines.Close()
-	b.cluster.Close() // again, for connections returned to the pool meanwhile
+	b.cluster.Close() // close again, because goroutines may have returned connections to the pool meanwhile
 }
 
 // Limits implements backend.Backend.

@@ -39,7 +39,7 @@ func (b *Backend) browse(ctx context.Context, log, group string, after backend.P
 }
 
 func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, after backend.Position, show func(*backend.Delivery) bool) error {
-	all := []transport.Partition{{Topic: l.Topic}} // enough for a side log; other logs may have more partitions
+	all := []transport.Partition{{Topic: l.Topic}} // a side log has only partition 0; other logs may have more
 	if name := string(l.Name); backend.MainLog(name) == name || backend.IsPartition(name) {
 		var err error
 		if all, err = b.partitionsOf(ctx, l); err != nil {

@@ -38,7 +38,7 @@ type catalog struct {
 	mu     sync.Mutex
 	logs   map[string]*claims[*logEntry]              // by name
 	groups map[string]map[string]*claims[*groupEntry] // keyed by the log's Incarnation (unique ID), then by group name
-	sides  map[string]map[string]*logEntry            // side logs, keyed by the main log's Incarnation, then by the side log's
+	sides  map[string]map[string]*logEntry            // side logs, keyed by their main log's Incarnation, then by their own
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
@@ -295,7 +295,7 @@ func (k *catalog) applyLog(offset int64, name, incarnation string, w *transport.
 	}
 	if e.birth > offset {
 		if !k.truncated {
-			return // ignore an update of an entry from an earlier, lost catalog topic
+			return // ignore the record: it updates an entry of an earlier catalog topic, which was lost
 		}
 		e.birth = offset
 	}

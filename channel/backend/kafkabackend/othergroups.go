@@ -42,7 +42,7 @@ var (
 type otherGroup struct {
 	coordinator *transport.Broker
 	id          string
-	kind        string // its protocol type
+	kind        string // the group's protocol type
 }
 
 // limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. It lowers each partition's

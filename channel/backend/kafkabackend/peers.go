@@ -123,7 +123,8 @@ func (ps *peers) joinAndRead() {
 			ps.membership.clock = clock
 			ps.membership.skip(from)
 			if ps.state == joining {
-				ps.newIdentity() // sends the join message, which could land before the reader's start offset if sent any earlier
+				// Send the join message only now. If it were sent earlier, it could land before the offset at which we start reading.
+				ps.newIdentity()
 			}
 			ps.mu.Unlock()
 			ps.reader.Advance(from)

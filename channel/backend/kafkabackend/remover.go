@@ -160,7 +160,8 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 			}
 		}
 		if !l.Made {
-			return nil // no topic to seal; if one is created later, publishers will already have read the seal in the catalog
+			// There is no topic to seal yet. If the topic is created later, publishers will already have read the seal in the catalog.
+			return nil
 		}
 		limited, cancel := context.WithTimeout(ctx, refusalLimit)
 		defer cancel()
@@ -217,7 +218,7 @@ func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 		return time.Since(e.Reopened) < reopenLag
 	}
 	if !b.catalog.hasFence(e, "") {
-		return true // keep the limit: another DeleteIf has sealed the log again
+		return true // leave the topic blocked, because another DeleteIf has sealed the log again
 	}
 	if err := b.admit(ctx, e.Topic); err != nil {
 		b.config.Logger.Warn("kafka: a topic still refuses records, although its log is to stay", "topic", e.Topic, "error", err)

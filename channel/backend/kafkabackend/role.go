@@ -25,7 +25,7 @@ type role struct {
 	leader      string
 	since       int64           // offset of the message that chose the current leader, or of our own msgEnter if that came later
 	leading     bool            // we lead, and have an assigner
-	begun       bool            // doBegin was returned for the current assigner
+	begun       bool            // the current assigner has been told to start (doBegin)
 	awaited     map[string]bool // peers that must send msgHello before the assigner may start
 	waited      int             // how long we have waited for those peers, counted in our own heartbeats
 	greeted     bool            // we have sent msgHello to the current leader, which is another process

@@ -71,7 +71,8 @@ func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-cha
 	return e, k.makers.heard[e.By], next
 }
 
-// awaitMaker waits while another process creates the log's topic. If Made is false in the result, the caller must create it.
+// awaitMaker waits while another process creates the log's topic. If the returned entry's Made field is false, the caller must create
+// the topic.
 func (b *Backend) awaitMaker(ctx context.Context, e *logEntry) (*logEntry, error) {
 	for {
 		now, heard, changed := b.catalog.watch(string(e.Name))

@@ -11,7 +11,7 @@ import (
 // Backend is one process's connection to a Store.
 type Backend struct {
 	store *Store
-	// The store's lock guards these.
+	// The store's lock guards the fields below.
 	subs   map[*subscription]struct{}
 	life   int            // how often the store had been wiped (Store.Empty) when this connection was opened
 	made   map[string]int // by log: how often the store had been wiped when this connection last called EnsureLog

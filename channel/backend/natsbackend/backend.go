@@ -259,7 +259,8 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.config.secure() && b.config.Plain == nil { // require TLS; with a plain-text fallback (Plain), our dialer decides instead
+	// Make the client library require TLS. If Config.Plain may allow a fallback to plain text, our dialer decides instead.
+	if b.config.secure() && b.config.Plain == nil {
 		if _, err := b.config.tls(); err != nil {
 			return nil, err
 		}

@@ -72,7 +72,7 @@ func (m *member) settleInBatch(h *holding) {
 // sendDelayedAcks ends the current batch of acks. m.mu must be held.
 func (m *member) sendDelayedAcks() {
 	for _, h := range m.delayedAcks {
-		if m.held[h.meta.sequence] == h { // otherwise the ack was already sent, for example by Close
+		if m.held[h.meta.sequence] == h { // skip acks that were already sent, for example by Close
 			m.settle(h)
 		}
 	}

@@ -31,9 +31,9 @@ type catalog struct {
 	fresh       atomic.Bool // no logs existed when this process started or recreated the catalog
 	watched     watchedLeases
 
-	renewing sync.Mutex   // guards created and missing
+	renewing sync.Mutex   // guards the fields "created" and "missing"
 	created  time.Time    // when the catalog's stream was created
-	founded  time.Time    // when the stream count was stored, which identifies a replicated catalog; see foundedAt
+	founded  time.Time    // when a replicated catalog was created, to detect its replacement; see foundedAt
 	missing  time.Time    // when the catalog was first found missing in a cluster
 	emptied  func(int)    // called with the number of logs that were lost with the stream
 	life     atomic.Int64 // generation, incremented when the catalog is replaced or restored after a purge
@@ -136,7 +136,8 @@ func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetst
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
 		}
-		s, err = js.Stream(ctx, c.Name) // look again: another process may have just created the catalog and that stream
+		// Look for the catalog again, because another process may have just created both the catalog and a data stream.
+		s, err = js.Stream(ctx, c.Name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) && orphan != "" {
 			return nil, fmt.Errorf("stream %s, which says whose records stream %s holds, is gone: see in the broker's log why, and restore it; or, "+
 				"to begin anew without those records, delete the streams %s-*: %w", c.Name, orphan, n.prefix, backend.ErrUnavailable)
@@ -208,7 +209,9 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
-	wasLost := c.isLost(log) // check before the read too, because a concurrent EnsureLog may clear the flag after the read found nothing
+	// Check the log's "lost" flag before the read as well as after it. A concurrent EnsureLog may clear the flag just after the read has
+	// found nothing.
+	wasLost := c.isLost(log)
 	e, err := c.read(ctx, log)
 	if err != nil {
 		return entry{}, err

@@ -40,7 +40,7 @@ type knownConsumers struct {
 type knownConsumer struct {
 	name, group string
 	log         entry
-	doubts      int  // how often it was flagged as possibly deleted; lets trust detect a flag set during a check
+	doubts      int  // counts suspected deletions, so that trust() notices a new suspicion during a check
 	lost        bool // the loss has already been logged
 }
 

@@ -113,7 +113,8 @@ func hasCode(err error, code int) bool {
 // contextError returns the error for a call that ctx interrupted, and whose outcome is therefore unknown.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
-	if cause := context.Cause(ctx); cause != err { // add a custom cause; errors.Is would miss a cause that wraps err
+	// Include the context's cause if it says more than err. Compare with !=, because errors.Is would skip a cause that wraps err.
+	if cause := context.Cause(ctx); cause != err {
 		err = errors.Join(err, cause)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

@@ -80,7 +80,8 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	if !strings.HasPrefix(m.Subject, s.b.names.logSubject("")) {
 		return nil
 	}
-	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // this stream keeps acked records too; skip the copy if all groups have acked
+	// A stream with limits retention also keeps acked records. Do not copy a record that all groups have acked.
+	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy {
 		consumers, err := s.allConsumers(ctx, i.State.Consumers)
 		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
 			return err

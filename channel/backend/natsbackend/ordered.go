@@ -43,7 +43,8 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount tracks a new leader's recovery: of the group's unacked records up to sequence upTo, how many it has and how many it lacks.
+// recordCount tracks a new leader's recovery of the group's unacked records, up to the sequence upTo. It counts the records that the
+// leader has received, and the records that are still missing.
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -218,7 +219,8 @@ func (o *order) recover() bool {
 		}
 		missing := o.countMissing(i.NumAckPending, i.Delivered)
 		if missing == 0 {
-			// The consumer's count may lack records, so compare with the records that a side log stores: see skipped.go.
+			// NATS may have forgotten some unacked records, and left them out of its count. For a side log, read such records directly from the
+			// stream; see skipped.go.
 			if o.m.deletions != nil && o.m.adopt(o.ctx, i, i.Delivered.Stream, func() bool { return !o.lease.isHalfOver() || o.renew() }) != nil {
 				return false
 			}
@@ -227,7 +229,8 @@ func (o *order) recover() bool {
 			}
 			missing = 1
 		}
-		// Only old servers need this workaround. It is risky, because a server reports a failed read as "no message".
+		// Old servers may wait forever for the ack of a deleted record, so find and ack such records. Do not risk that on newer servers: a
+		// failed read is reported as "no message", so a stored record can look deleted.
 		if isBefore(o.m.b.nc.ConnectedServerVersion(), 2, 15, 0) {
 			search.advance(o.ctx, i)
 		}

@@ -36,7 +36,7 @@ type pulls struct {
 	last  uint64
 	// credit is how many bytes the broker may still send, for all pulls together.
 	credit    int
-	forgotten uint64 // requests up to this ID no longer count toward credit
+	forgotten uint64 // the field "credit" no longer includes the requests up to this ID
 	// oversize is true if the next record exceeds a request's byte limit, and must be fetched alone without a limit.
 	oversize bool
 	queued   bool // a goroutine is waiting on the semaphore Backend.large

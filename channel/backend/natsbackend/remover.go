@@ -90,7 +90,9 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
 	unlock := func() {}
-	if s := b.config.Server; s != nil { // wait for new side logs that have taken a spare subject before the fence
+	// Wait for side logs that are being created, so that the list below includes them. They may have taken a spare subject before the log
+	// was sealed, and so already accept records.
+	if s := b.config.Server; s != nil {
 		s.creating.Lock()
 		unlock = s.creating.Unlock
 	}

@@ -27,7 +27,7 @@ type sideLogs struct {
 	// turn is the lock held while the catalog is read. It is a channel so that waiting can be canceled, as a read may take seconds.
 	turn  chan struct{}
 	all   map[string]entry
-	byLog map[string][]string // the names in all, by main log
+	byLog map[string][]string // the names of the side logs, keyed by main log
 	seen  uint64              // the last revision that was read
 	read  time.Time           // when the last successful read began
 }
@@ -109,7 +109,8 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 		return false, err
 	}
 	if now.State != deleted && now.Incarnation == e.Of {
-		return true, nil // even if the main log is being deleted, because that deletion will also remove the side log
+		// Keep the side log even if its main log is being deleted, because that deletion will remove the side log too.
+		return true, nil
 	}
 	b.config.Logger.Info("removing a side log whose log is gone", "log", e.Name)
 	return false, b.deleteLog(ctx, e.Name, e.Of)

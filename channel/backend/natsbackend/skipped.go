@@ -47,7 +47,7 @@ func startOf(c *jetstream.ConsumerInfo) uint64 { return max(c.Config.OptStartSeq
 // firstUnacked returns the sequence from which to search a log for unacked records, given the consumer's ack floor.
 func (b *Backend) firstUnacked(e *entry, c *jetstream.ConsumerInfo, floor uint64) uint64 {
 	if b.deletesBeforeAck(e) {
-		return startOf(c) // a record below the floor was skipped
+		return startOf(c) // search from the start: NATS may have skipped unacked records below the ack floor
 	}
 	return floor + 1
 }
@@ -83,7 +83,8 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 	if !sleep.For(ctx, stepDownPause) {
 		return contextError(ctx)
 	}
-	// Under interest retention an older release may be running, which acks records without deleting them.
+	// Adopt no records while the stream has interest retention. An older release may then be running, which acks records without deleting
+	// them.
 	if stream, err := m.b.shards[m.entry.shard].info(ctx, ""); err != nil || stream.Config.Retention != jetstream.LimitsPolicy {
 		return err
 	}
@@ -128,7 +129,7 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 		for _, m := range s.trim.members {
 			m.mu.Lock()
 			if m.consumer == c.Name && m.held[first.sequence] == nil {
-				m.order.doubt() // the recovery adopts the records, and sorts them
+				m.order.doubt() // start a recovery, which reads the skipped records and puts them in order
 			}
 			m.mu.Unlock()
 		}
@@ -164,7 +165,9 @@ func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.Consum
 		}
 		leader := readers[i].Cluster.Leader
 		if leader != m.deposed && time.Since(m.deposedAt) < 6*s.b.config.AckWait {
-			continue // Two replicas agree, so another subscriber has probably received the record too, and has acked it.
+			// Do not ask for another election, because the new leader also counts the record as acked. Another subscriber has probably received
+			// the record too, and has acked it.
+			continue
 		}
 		m.deposed, m.deposedAt, asked = leader, time.Now(), true
 		log := s.b.config.Logger.With("log", m.entry.Name, "consumer", m.consumer, "node", leader)

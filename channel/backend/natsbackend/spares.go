@@ -16,10 +16,11 @@ import (
 // It is harmless if a spare is missing from the stream, because EnsureLog and Publish add a missing subject.
 const (
 	sparePrefix = "0" // no other incarnation contains this digit
-	sparesFrom  = 8   // streams with fewer subjects are cheap to change
+	sparesFrom  = 8   // a stream with fewer subjects gets no spares, because it is cheap to change
 )
 
-// takeSpare returns an incarnation for a new side log. The caller must hold Server.creating.
+// takeSpare returns the unique ID (incarnation) for a new side log. It prefers an ID whose subject the stream already has. The caller
+// must hold Server.creating.
 func (s *shard) takeSpare() backend.Incarnation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,7 +32,8 @@ func (s *shard) takeSpare() backend.Incarnation {
 	return i
 }
 
-// addSpares adds 50% more subjects as spares, if a new side log has found no spare left.
+// addSpares grows the set of subjects by 50%, as a reserve for future side logs. It does so only after a new side log has found the
+// reserve empty.
 func (s *shard) addSpares(subjects map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,7 +48,8 @@ func (s *shard) addSpares(subjects map[string]bool) {
 	}
 }
 
-// dropUnusedSpares removes the spares that earlier processes have left. It does nothing unless the side logs have been listed.
+// dropUnusedSpares removes the spare subjects that earlier processes added but no log uses. It does nothing until this process has
+// listed the side logs.
 func (s *shard) dropUnusedSpares(subjects map[string]bool) {
 	side := &s.b.side
 	select {

@@ -46,7 +46,7 @@ type spreads struct {
 type spread struct {
 	lease   *lease
 	others  string // wildcard subject that matches all processes' announcements
-	first   int    // offset of the process assigned to partition 0
+	first   int    // partition n is assigned to process number (first + n) % the number of processes
 	there   atomic.Pointer[[]string]
 	members int // this process's subscriptions to partitions other than 0; guarded by spreads.mu
 	stop    context.CancelFunc

@@ -48,7 +48,7 @@ type member struct {
 	mu sync.Mutex // guards the fields below
 	// held contains the records delivered to this member and not yet acked, keyed by stream sequence.
 	held map[uint64]*holding
-	// ready queues those records of the map "held" that Receive has not returned yet.
+	// ready queues the unacked records that Receive has not returned yet.
 	ready      []*holding
 	readyBytes int
 	recentAcks recentAcks
@@ -56,7 +56,7 @@ type member struct {
 	asking     bool      // a query for the server's ack floor is in flight
 	floor      uint64    // the ack floor that the server reported last
 	pulls      pulls
-	waiting    int    // number of blocked Receive calls, plus one if resting is set
+	waiting    int    // number of blocked Receive calls, plus one if a Rest callback is pending
 	resting    func() // the function passed to Rest, or nil
 	verifying  bool   // a check that the consumer still exists is in flight
 	// unproven is when we began waiting for the consumer's first message, which proves that it exists. It is zero once that has arrived.
@@ -417,7 +417,7 @@ func (m *member) handleDuplicate(reply string, meta metadata) bool {
 			return false
 		case m.deletions == nil:
 			_ = m.b.nc.Publish(reply, ack)
-		default: // The record may still be stored, and after a bare ack it would count as skipped.
+		default: // delete before acking: an acked record that is still stored would be redelivered (skipped.go)
 			h = &holding{m: m, meta: meta, reply: reply}
 			m.held[meta.sequence] = h
 			m.queueDeletion(h)

@@ -60,7 +60,7 @@ type trimmedLog struct {
 	floor, purged uint64
 	side          *entry // nil unless the log is a side log
 	checked       uint64 // the last ack floor below which the side log had no skipped record
-	adopting      *lease // nil until this process tries to adopt skipped records
+	adopting      *lease // the right to redeliver records that NATS skipped; nil until first needed
 }
 
 // acked remembers an ack so that its record can be removed. The server cannot tell us which records were acked out of order.
@@ -168,7 +168,8 @@ func (b *Backend) trim() {
 		})
 		for n := range b.names.streams {
 			s := &b.shards[n]
-			// If a consumer forgets records that this process holds, it must notice before another process purges them.
+			// Check the stream more often while this process has unacked records from it. If NATS wrongly counts those records as acked, we must
+			// notice before another process purges them.
 			holds := slices.ContainsFunc(s.trim.members, func(m *member) bool { return m.deletions == nil })
 			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && (holds || s.trim.hasAcks()) {
 				s.trim.last = time.Now()
@@ -251,7 +252,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	was, known := t.logs[subject]
 	now = was
 	now.readers, now.floor = len(readers), lowestFloor(readers, state.LastSeq)
-	if !known || now.side != nil && len(readers) == 0 { // a side log without readers may have been deleted
+	// Find out whether a new subject belongs to a side log. Look again if a side log has no consumers, because it may have been deleted.
+	if !known || now.side != nil && len(readers) == 0 {
 		if now.side, err = s.b.sideLogAt(ctx, subject); err != nil {
 			return now, err
 		}
@@ -259,7 +261,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	switch {
 	case stream.Config.Retention != jetstream.LimitsPolicy:
 	case now.side != nil:
-		// In a side log, only the records from before its consumer was made may be removed here: see skipped.go.
+		// In a side log, purge only records that are older than the consumer. Newer records may be unacked although NATS counts them as
+		// acked; see skipped.go.
 		_, group, _, _ := backend.ParseSideLog(now.side.Name)
 		own := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == consumer(now.side.Incarnation, group) })
 		if own < 0 {
@@ -271,7 +274,7 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 			return now, err
 		}
 	case s.deposeForgetful(ctx, readers):
-		now.floor = 0 // the floor is void, so two new passes must agree on it
+		now.floor = 0 // the ack floor may be wrong, so purge nothing until two more passes have read it
 		return now, nil
 	}
 	if floor := min(was.floor, now.floor); floor > now.purged {

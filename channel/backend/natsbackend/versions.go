@@ -67,7 +67,8 @@ func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamCo
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		for range 2 { // Twice, because a restarted node replays an operation only if a later one shows that it was committed.
+		// Send the request twice. A restarted node replays an operation only if a later operation shows that the first was committed.
+		for range 2 {
 			_, _ = js.CreateStream(ctx, c) // Ignore errors: the update has succeeded, and this is only a precaution.
 		}
 	}

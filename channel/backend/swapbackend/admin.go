@@ -64,7 +64,7 @@ func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) 
 				err = m.EnsureGroup(ctx, log, g)
 			}
 			if errors.Is(err, backend.ErrNotFound) && name == p.Next && isAside(log) {
-				err = backend.EnsureSideLog(ctx, m, log) // create it on the move's target: so far it exists only on the old backend
+				err = backend.EnsureSideLog(ctx, m, log) // the side log exists only on the old backend, so create it on the new one
 			}
 			if err != nil {
 				return err

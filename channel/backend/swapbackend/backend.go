@@ -40,7 +40,7 @@ type Backend struct {
 	hasLeft func(context.Context, string, string) (bool, error)
 
 	carriers idleCarriers
-	doubts   sync.Map // a *doubt per main log and backend: may the log have been recreated there after moving away?
+	doubts   sync.Map // a *doubt per main log and backend, to detect a log recreated after it moved away
 
 	mu      sync.RWMutex
 	members map[string]backend.Backend

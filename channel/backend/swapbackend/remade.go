@@ -16,7 +16,7 @@ import (
 // doubt tracks whether this process may have accidentally recreated a log on its old backend. The zero value means that a check is needed.
 type doubt struct {
 	begun, ended atomic.Int64 // started and finished operations that may have created the log
-	cleared      atomic.Int64 // greater than begun once Config.Left has ruled out a move
+	cleared      atomic.Int64 // exceeds the counter "begun" once Config.Left has confirmed that the log has not moved
 	incarnation  atomic.Value // the last incarnation for which Config.Left ruled out a move
 }
 

@@ -39,7 +39,7 @@ type subscription struct {
 	feeds   atomic.Pointer[[]*feed] // the open feeds, whose records can still be acked
 
 	adapting, stale atomic.Bool
-	at              atomic.Pointer[Place] // the last placement that join fully applied
+	at              atomic.Pointer[Place] // the last placement for which subscribing succeeded on every backend
 	running         sync.WaitGroup        // tracks the adapt goroutine
 	closed          bool                  // guarded by b.mu
 	over            atomic.Bool           // the log was deleted; set with b.mu held

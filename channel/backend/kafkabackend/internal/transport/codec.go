@@ -174,7 +174,7 @@ func DecodeEvent(w *Record, r *backend.Record) {
 		if from == len(text) {
 			return ""
 		}
-		return unsafe.String(&text[from], len(text)-from) // text is never written again
+		return unsafe.String(&text[from], len(text)-from) // safe, because these bytes are never modified
 	}
 	text = append(text, w.Key...)
 	r.Key = part(0)

@@ -47,7 +47,8 @@ func ContextError(ctx context.Context) error {
 	if errors.Is(cause, backend.ErrClosed) {
 		return cause
 	}
-	if cause != err { // add a custom cause; errors.Is would miss a cause that wraps err
+	// Include the context's cause if it says more than err. Compare with !=, because errors.Is would skip a cause that wraps err.
+	if cause != err {
 		err = errors.Join(err, cause)
 	}
 	return errors.Join(err, backend.ErrUnavailable)

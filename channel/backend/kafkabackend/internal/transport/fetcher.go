@@ -32,7 +32,7 @@ type Fetcher struct {
 	ready []*PartitionReader
 }
 
-// pollWaits is how long the poll of each lane lasts when there are no records.
+// pollWaits holds the long-poll timeout of each fetch connection (lane).
 var pollWaits = []time.Duration{
 	5 * time.Second, time.Second, 200 * time.Millisecond, 50 * time.Millisecond, 20 * time.Millisecond, 10 * time.Millisecond,
 }
@@ -51,7 +51,7 @@ type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
 
-	// The fetcher's lock guards these.
+	// The fetcher's lock guards the fields below.
 	wants   bool
 	offset  int64
 	max     int32

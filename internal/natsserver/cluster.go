@@ -37,7 +37,7 @@ func Shutdown(s *server.Server) error {
 	return errors.New("a consumer is still applying its Raft log")
 }
 
-// pauseConsumers keeps new Raft entries from the server's consumers, and reports whether they have applied all earlier entries.
+// pauseConsumers stops the server's consumers from applying new Raft entries. It reports whether they have applied all earlier entries.
 func pauseConsumers(s *server.Server) (idle bool) {
 	v := reflect.ValueOf(s).Elem()
 	mu, all := pointer[sync.RWMutex](v, "rnMu"), pointer[map[string]server.RaftNode](v, "raftNodes")
@@ -47,7 +47,7 @@ func pauseConsumers(s *server.Server) (idle bool) {
 	idle = true
 	for group, node := range nodes {
 		if strings.HasPrefix(group, "C-") && node.State() != server.Closed {
-			_ = node.StepDown() // A leader cannot pause. The call fails on a follower.
+			_ = node.StepDown() // Step down, because a leader cannot pause. On a follower this fails harmlessly.
 			idle = node.PauseApply() == nil && !applies(node) && idle
 		}
 	}

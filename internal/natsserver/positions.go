@@ -83,7 +83,8 @@ func pace(store reflect.Value) pacedConsumer {
 	return c
 }
 
-// passOn forwards the consumer's pending save request, if any, to its writer goroutine. With release it also ends the throttling.
+// passOn forwards the consumer's pending save request, if any, to its writer goroutine. If "release" is true, it also ends the
+// throttling.
 func (c pacedConsumer) passOn(release bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -65,7 +65,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c with only its stopped subscriptions. The argument served is the copy with the running ones.
+// heldOf returns a copy of c with only its stopped subscriptions. A subscription counts as stopped if the channel "served" lacks it.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -114,7 +114,7 @@ type counted struct {
 	logged bool
 	// foreign lists consumer groups that other processes have created in the log. Their events are counted too.
 	foreign []string
-	// inner is how many of this channel's events are inside nested flows, as counted at the time in searched.
+	// inner is how many of this channel's events are inside nested flows. The field "searched" is when they were last counted.
 	inner    int64
 	searched time.Time
 }

@@ -34,7 +34,7 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	g.SetLimit(quietLimit)
 	for i, c := range want.Channels {
 		if slices.ContainsFunc(c.Subscriptions, (*channel.Subscription).IsBranch) {
-			continue // Skip Parallels: draining a branch needs a filter on the entry channel, which an empty state lacks.
+			continue // Skip Parallels: draining a removed branch needs its filter, which was lost with the state.
 		}
 		g.Go(func() (err error) {
 			lost[i], err = l.positionsAfter(ctx, c, wanted)

@@ -88,7 +88,7 @@ func (l *reconciler) apply(
 	next, err := l.state.plan(want, time.Now(), drain)
 	if err == nil {
 		if shared := sharing(&table, next); shared != nil {
-			table = *shared // Set Shared in the rollback table too, because a failed apply may leave new groups behind.
+			table = *shared // Keep the channels marked Shared on rollback, as a failed apply may leave new consumer groups behind.
 		}
 		l.state.followPauses(next)
 		if l.state.shared != nil && (l.brokers == nil || onExternalBackend(l.brokers.wanted.Load())) || l.sharesVersions {

@@ -71,7 +71,7 @@ func (s *state) adopt(c *stateCopy) {
 // isAdopted reports whether sub was restored from the broker's copy of the state, and is not declared in the files. The copy has no
 // destinations, so sub cannot deliver.
 func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
-	if c.Broker { // A Broker's subscription never has an address, so check for the deadline that adopt sets instead.
+	if c.Broker { // A Broker's subscription never has an address. Recognise it by the deadline that state.adopt sets.
 		return s.isHeld(sub.UID)
 	}
 	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil

@@ -1,6 +1,6 @@
 package trap
 
-// BranchLost is detected when an expression fails in a competing branch.
+// BranchLost means that an expression failed in one of a workflow's competing branches, so that branch dropped out of the race.
 const BranchLost Kind = "BranchLost"
 
 // BranchLostText describes BranchLost. It leaves out jq's error, which may quote a run's data.

@@ -20,7 +20,7 @@ const (
 	StepsNeverRun Kind = "StepsNeverRun"
 	ChoiceLost    Kind = "ChoiceLost"
 	PerPodIgnored Kind = "PerPodIgnored"
-	// AnnotationUnreadable occurs only on a cluster. In files it is an error.
+	// AnnotationUnreadable is reported only on a cluster. In standalone mode, an invalid annotation is an error instead.
 	AnnotationUnreadable Kind = "AnnotationUnreadable"
 )
 

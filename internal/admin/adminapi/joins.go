@@ -37,7 +37,7 @@ type Join struct {
 	Continues bool `json:"continues,omitempty"`
 	// AnswersWithin is set if this join is where events wait for a step's asynchronous answers. It is how long the step may take.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
-	// Workflow is set if this join is where a workflow's runs wait for the answers and events sent to them.
+	// Workflow is set if this join belongs to a workflow. The workflow's runs wait here for answers and events.
 	Workflow bool `json:"workflow,omitempty"`
 	// Leads is set if the responding process is the join's leader. Unknown warns that this report may miss some waiting events.
 	Leads   bool `json:"leads,omitempty"`

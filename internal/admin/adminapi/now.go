@@ -46,7 +46,7 @@ type Now struct {
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State; Faulted is another. Users see Done as "completed" and NotKnown as "unknown", the words that run history uses.
+// Values of Now.State, which can also be Faulted. To match run history, Done is displayed as "completed" and NotKnown as "unknown".
 const (
 	Waiting   = "waiting"   // stored, and not yet sent to its step
 	AtStep    = "under way" // a step is processing the event

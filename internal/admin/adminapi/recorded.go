@@ -179,7 +179,7 @@ func ofID[T any](ask func(ctx context.Context, c Choice, data bool) (T, error)) 
 
 func alone[T any](one T, err error) ([]T, error) { return []T{one}, err }
 
-// single makes a call whose answer is one line.
+// single sends a request whose response is one line of JSON, and decodes that line.
 func single[T any](ctx context.Context, c *Client, method, path string, q url.Values) (one T, _ error) {
 	all, err := list[T](ctx, c, method, path, q)
 	if len(all) == 0 {

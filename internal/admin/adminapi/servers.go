@@ -15,7 +15,8 @@ type Servers struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// Pod is one of the Servers. Calls counts its calls in flight, and Rate is the recent calls per second; both cover all steps of the pod.
+// Pod is a pod that serves a step. Calls counts its calls in flight, and Rate is its recent calls per second. If the pod serves several
+// steps, both numbers are totals for the pod.
 type Pod struct {
 	Name  string  `json:"name"`
 	Calls int     `json:"calls"`

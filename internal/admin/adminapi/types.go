@@ -92,7 +92,8 @@ type Step struct {
 	Servers []Servers `json:"servers,omitempty"`
 	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
-	// Next is the following step's subscription. It is set only if events could go straight there, were both steps in one pod.
+	// Next is the following step's subscription. It is set only if putting both steps in one pod would let events pass directly between
+	// them.
 	Next string `json:"next,omitempty"`
 	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
 	Apart string `json:"apart,omitempty"`
@@ -186,7 +187,8 @@ func Causes() []string {
 
 // Progress reports how far a redrive, drop or replay has got.
 type Progress struct {
-	// The action has examined Looked out of a total of Of stored dead letters, and has resent or dropped Done of them.
+	// The field Of is the total number of stored dead letters. Looked counts the dead letters examined so far, and Done counts the dead
+	// letters that were resent or dropped.
 	Of     int64 `json:"of"`
 	Looked int64 `json:"looked"`
 	Done   int64 `json:"done"`

@@ -18,7 +18,7 @@ func Ways(hops []Hop) []Event {
 	hops = slices.Clone(hops)
 	slices.SortStableFunc(hops, func(a, b Hop) int { return a.Start.Compare(b.Start) })
 	at := make(map[visit]int)
-	parts := make(map[visit][]int) // maps a joined event, or a reply to it, to the other timelines that must show its hops
+	parts := make(map[visit][]int) // for an event that results from a join: the other inputs' timelines, which also show its hops
 	var timelines []Event
 	for i := range hops {
 		h := &hops[i]

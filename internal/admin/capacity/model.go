@@ -210,7 +210,7 @@ func (l *Load) cost() (dispatcher, broker float64) {
 	if mode == Colocated {
 		mode, factor = Always, colocated
 	}
-	// Benchmarks are noisy. The max calls make sure that a larger event, or an extra step, never comes out cheaper.
+	// Benchmarks are noisy, so use max() to make sure that a larger event, or an extra step, never comes out cheaper.
 	at := func(size int64) (d, b float64) {
 		more := float64(l.Steps-1) / (measuredSteps - 1)
 		for _, s := range sizes {

@@ -27,7 +27,7 @@ type caseBuilder struct {
 	testfile.Case
 	run   *adminapi.RecordedRun
 	calls map[string][]*recordedCall // keyed by task path
-	begun map[string]int             // how many calls a task had made when it last began
+	begun map[string]int             // for each task, the number of calls that it made before its latest start
 	waits []string                   // the tasks at which the run is waiting
 	dead  time.Duration              // time spent as a dead letter, which the test case skips
 
@@ -99,7 +99,7 @@ func (b *caseBuilder) readEntries() {
 	if b.Input = b.content(input, "the input"); input.Attributes["type"] != workflow.InputType {
 		b.Attributes = attributesOf(input)
 	}
-	_ = json.Unmarshal([]byte(input.Attributes[workflow.HeadersAttribute]), &b.Headers) // only a webhook's run has them
+	_ = json.Unmarshal([]byte(input.Attributes[workflow.HeadersAttribute]), &b.Headers) // ignore the error: only a run started by a webhook has headers
 	switch status := b.run.Status; {
 	case status == history.Completed:
 		b.Expect.Output = b.content(output, "the output")
@@ -209,7 +209,7 @@ func (b *caseBuilder) addAnswers(task string) {
 	// call as a timeout.
 	if n := len(calls); n > 0 && calls[n-1].Pause > 0 {
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
-	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // expect nothing if a call was cancelled: the test may never start it
+	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // do not check the calls if any was cancelled, as the test may never start that call
 		b.Expect.Calls[task] = expected
 	}
 	if answers != nil {

@@ -110,7 +110,7 @@ func documentInBase64(text string) string {
 	return ""
 }
 
-// find collects the secrets in n. If n is inside a field whose name suggests a secret, such as "password", that name is passed as under.
+// find collects the secrets in n. The parameter "under" is the name of an enclosing field that suggests a secret, such as "password".
 func (s *testSecrets) find(n *yaml.Node, under string) {
 	// In {name: password, value: ...}, only the "name" field shows that the value is a secret. Find that field first.
 	label := ""

@@ -38,7 +38,8 @@ type advice struct {
 	// Proxies is the estimated time saved by bypassing proxies. Cold is the additional time saved if the steps have scaled to zero.
 	Proxies time.Duration `json:"proxiesNs"`
 	Cold    time.Duration `json:"coldStartsNs"`
-	// Copied is a cost of sharing a pod: the bytes per event to copy into it, where the first step now gets only a URL.
+	// Copied is the extra bytes per event that would be copied into the shared pod. At present the first step gets only a URL for this
+	// data.
 	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
@@ -104,8 +105,8 @@ type link struct {
 	from, to *flowStep
 	between  []time.Duration
 	took     []time.Duration // durations of the calls to the second step
-	bytes    int64           // total data that came from the first step, and went to the second
-	linked   int64           // total data that the first step got by reference
+	bytes    int64           // bytes received from the first step, plus bytes sent to the second
+	linked   int64           // bytes of data that the first step got as a URL instead of inline
 }
 
 // adviceOn finds consecutive steps that could share a pod but do not.
@@ -180,7 +181,7 @@ func (l *link) add(from, to *adminapi.Hop) {
 	if from.Reference {
 		l.linked += from.Bytes
 	}
-	if !from.Reference || from.Bytes != to.Bytes { // skip a step that only answered with the link that it was given
+	if !from.Reference || from.Bytes != to.Bytes { // count the answer's bytes, unless the step just returned the payload URL that it got
 		l.bytes += to.Bytes
 	}
 	if !to.Reference {

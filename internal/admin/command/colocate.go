@@ -129,7 +129,7 @@ func colocationOf(all []adminapi.Step, names []string) (*Colocation, error) {
 		}
 		if c.Name == "" {
 			if c.Namespace, c.Name, _ = strings.Cut(flowName(s), "/"); i > 0 {
-				c.Name += fmt.Sprint("-from-", i+1) // so a flow can have several pods
+				c.Name += fmt.Sprint("-from-", i+1) // add the first step's number, so that several shared pods of one flow get distinct names
 			}
 			c.Name = ObjectName("colocated-" + c.Name)
 		}

@@ -333,7 +333,7 @@ func isTerminal(r io.Reader) bool {
 	return ok && terminal.Is(f)
 }
 
-// filters adds the flags that choose among events.
+// filters adds the flags that filter events by type, source and age.
 func filters(c *cobra.Command, choice *adminapi.Choice) {
 	f := c.Flags()
 	f.StringVar(&choice.Type, "type", "", "only events of this CloudEvents type")

@@ -364,7 +364,7 @@ func (a *app) ask(ctx context.Context, question string, no error) error {
 	}
 }
 
-// operation is an action of a dispatcher on the chosen events.
+// operation asks a dispatcher to act on the selected events, for example to redrive or drop them.
 type operation func(Dispatcher, adminapi.Choice, func(adminapi.Progress)) (adminapi.Progress, error)
 
 // work runs an operation on many events, and prints its progress and result.

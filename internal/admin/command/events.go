@@ -102,7 +102,7 @@ func (a *app) recall(ctx context.Context, f *Fleet, choice adminapi.Choice) (all
 	var hops []adminapi.Hop
 	for _, s := range answers {
 		if s.Since.After(all.Since) {
-			all.Since = s.Since // the merged hops are complete only from the latest Since
+			all.Since = s.Since // keep the latest time: before it, at least one dispatcher may have evicted hops
 		}
 		all.Bytes, all.MaxBytes, all.Sample = all.Bytes+s.Bytes, all.MaxBytes+s.MaxBytes, max(all.Sample, s.Sample)
 		hops = append(hops, adminapi.HopsOf(s.Events)...)

@@ -216,7 +216,7 @@ func (a *app) flowRow(step *flowStep, name int) string {
 		dead = short(step.DeadLetters)
 	}
 	lag := short(step.Here())
-	if step.Problem != "" && step.Lag == 0 { // the backend may not have answered
+	if step.Problem != "" && step.Lag == 0 { // do not trust a lag of 0, because the backend may not have answered
 		lag = "?"
 	}
 	paint := func(on bool, colour func(string) string, text string) string {

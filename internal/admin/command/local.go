@@ -62,7 +62,7 @@ func (a *app) describeLocal(ctx context.Context, root *cobra.Command) {
 
 // completeShortFlags offers a flag such as -f without the long form that cobra would invent.
 func completeShortFlags(c *cobra.Command, flags *flag.FlagSet) {
-	offers := map[string][]string{} // by the typed word
+	offers := map[string][]string{} // completions, keyed by the text that the user has typed so far
 	flags.VisitAll(func(f *flag.Flag) {
 		if len(f.Name) == 1 {
 			c.Flag(f.Name).Hidden = true

@@ -70,7 +70,7 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	if err != nil {
 		return err
 	}
-	names, apart := make(map[string]any), make(map[string]string) // by host
+	names, apart := make(map[string]any), make(map[string]string) // both keyed by the host of a step's address
 	for _, o := range objects {
 		meta, _ := o["metadata"].(map[string]any)
 		said, _ := meta["annotations"].(map[string]any)

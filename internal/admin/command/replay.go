@@ -219,7 +219,7 @@ func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *rep
 	switch {
 	case len(steps) > 0 && steps[0].Kind == "Broker":
 		return fmt.Errorf("%s is a Broker, and what Brokers deliver is not kept", terminal.Text(flow))
-	case len(steps) > 0 && f.Close != nil: // on a cluster, suggest patching the channel: a template affects only new ones
+	case len(steps) > 0 && f.Close != nil: // on a cluster, suggest a patch, because channelTemplate affects only new channels
 		namespace, channel, _ := strings.Cut(steps[0].Channel, "/")
 		how = "From then on it does with\n  kubectl -n " + words(namespace) + " patch sidestepchannel " + words(channel) +
 			` --type merge -p '{"spec":{"retain":"24h"}}'` + "\nWrite retain: 24h into its channelTemplate, too"

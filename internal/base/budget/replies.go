@@ -33,7 +33,7 @@ func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	return size, func() { b.Release(size) }
 }
 
-// Adopt moves the reservation for the reply now being read from other to r.
+// Adopt takes over the bytes that another Replies has reserved for the reply now being read.
 func (r *Replies) Adopt(other *Replies) {
 	r.coming += other.coming
 	other.coming = 0

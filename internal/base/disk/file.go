@@ -30,7 +30,7 @@ type SpoolFile struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	size    int64
-	after   io.Reader // readers continue here at the end of the file; nil until Fill returns
+	after   io.Reader // read once the file's data is exhausted; nil until Fill returns
 	users   int       // reference count: the owner plus each open SpoolReader
 }
 

@@ -26,7 +26,7 @@ type Pattern struct {
 	re   *regexp.Regexp
 }
 
-// IsLiteral reports whether a text has no special characters but dots, and so matches only itself.
+// IsLiteral reports whether text is plain text rather than a regular expression. A dot does not count as a special character.
 func IsLiteral(text string) bool { return !strings.ContainsAny(text, `\+*?()|[]{}^$`) }
 
 // CompilePattern compiles text as a regular expression. The Pattern is nil for plain text (see IsLiteral), and nil with an error for an

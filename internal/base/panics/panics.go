@@ -21,7 +21,7 @@ var ErrInternal = errors.New("internal error")
 // Injected is the value with which a test panics on purpose.
 type Injected struct{}
 
-// site identifies the code that has panicked, by its innermost calls.
+// site identifies where a panic happened. It holds the top frames of the stack.
 type site [8]uintptr
 
 var (

@@ -73,7 +73,7 @@ func (p *Pool) Fits(threshold int64) error {
 	return nil
 }
 
-// Keep closes the backends that are no longer needed. It keeps those that the used callback accepts, and those that still store a log.
+// Keep closes the backends that are no longer needed. A backend stays open if used(id) returns true, or if it still stores a log.
 func (p *Pool) Keep(ctx context.Context, used func(id string) bool) {
 	for _, id := range p.Swap.Members() {
 		if used(id) {

@@ -37,7 +37,7 @@ type URLOptions struct {
 
 // scheme describes how to validate and open the URLs of one scheme.
 type scheme struct {
-	// params are the allowed query parameters. Those marked location say where the store is, and so are part of its ID.
+	// params are the allowed query parameters. A parameter marked as "location" says where the store is, and so is part of the store's ID.
 	params map[string]param
 	check  func(*url.URL) error
 	// open is nil for schemes that URLOptions.Buckets opens.

@@ -48,7 +48,7 @@ func FlowsOf(t *channel.Table) *Flows {
 					f.needs[log] = append(f.needs[log], to.Channel)
 				}
 			}
-			if c.Draining && removed[s.Calls] { // keep both channels together, as the called flow answers back to c
+			if c.Draining && removed[s.Calls] { // each channel needs the other, because the called flow sends its answer back to c
 				f.join(log, s.Calls)
 			}
 		}

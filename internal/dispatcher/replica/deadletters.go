@@ -162,7 +162,7 @@ func (n stepNames) of(l *channel.Letter) string {
 	case !hasAddress, s.Part.Flow == "", s.Subscriber != nil && s.Subscriber.Display() == l.Destination:
 		return s.StepName()
 	case s.Subscriber == nil && l.For != nil && !l.Replaced:
-		if s.Workflow != nil { // the destination belongs to one of the workflow's tasks
+		if s.Workflow != nil { // name the workflow's step, although the address was called by one of its tasks
 			return s.StepName()
 		}
 		// Find the step by the address that was called, in case the flow has been edited. We cannot trust l.Replaced at a flow's first

@@ -18,7 +18,7 @@ const (
 	firstRedial, maxRedial = 100 * time.Millisecond, 2 * time.Second
 )
 
-// call is a pod that is reserved for one call. It implements egress.Replica.
+// call is the reservation of a pod for one request. It implements egress.Replica.
 type call struct {
 	group   *Group
 	member  *member

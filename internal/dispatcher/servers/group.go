@@ -18,19 +18,19 @@ import (
 type Group struct {
 	view    *View
 	set     *balance.Set
-	allowed func(id string) bool // g.allows, bound once so that a pick does not allocate
+	allowed func(id string) bool // the method value g.allows, stored so that choosing a pod does not allocate
 	size    atomic.Int64
 
 	mu       sync.Mutex
 	listed   []*member
 	byID     map[string]*member // the listed pods, and removed pods that still have calls
-	url      member             // stands in for pods that cannot be reached
-	alone    bool               // nothing is known but the URL
+	url      member             // represents the Service's URL, the fallback when no pod is reachable
+	alone    bool               // the pods behind the address are unknown, so calls go to its URL
 	limit    int                // the per-pod limit passed to the latest Await
 	override int                // the argument of SetLimit, or 0
 	waiting  []*waiter
 	present  chan struct{} // closed when a pod appears; nil if nobody waits for that
-	picking  struct {      // the arguments of allows
+	picking  struct {      // parameters that g.take sets for the callback g.allows
 		limit  int
 		anyway bool
 	}
@@ -42,7 +42,7 @@ type member struct {
 	gone     bool
 	calls    int
 	failures int                // consecutive failures
-	resting  bool               // see Group.rest
+	resting  bool               // calls avoid the pod for a short time, after repeated failures
 	redial   context.CancelFunc // set while the pod accepts no connections
 }
 
@@ -53,7 +53,7 @@ type waiter struct {
 	granted chan *call // capacity 1
 }
 
-// NewGroup returns a Group without pods. Update(nil) releases it.
+// NewGroup returns a Group without pods. Call Update(nil) when the Group is no longer needed.
 func (v *View) NewGroup() *Group {
 	g := &Group{view: v, set: v.Balancer.NewSet(), byID: map[string]*member{}, url: member{Pod: new(Pod)}}
 	g.allowed = g.allows

@@ -15,9 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 )
 
-// Service is one port of a Service. It must not change once a View has it.
+// Service describes one port of a Service. It must not be modified after it is passed to a View.
 type Service struct {
-	// ID, if not empty, identifies a Service whose Origins can change. Its calls stay counted and queued across such a change.
+	// ID, if not empty, identifies the Service even when its Origins change. The Service then keeps its call counts and its queue of
+	// waiting calls.
 	ID string
 	// Origins are the Service's addresses, the usual one first. For a Service with ByURL, an Origin may give just the Host, to match all
 	// ports.
@@ -65,7 +66,7 @@ type View struct {
 	byURL  map[egress.Origin]string
 	routes map[string]Route
 	byID   map[string]*Group
-	moved  map[egress.Origin]*Group // the origins that Services left in the latest Set, which the table may still name
+	moved  map[egress.Origin]*Group // Services' old addresses from before the last Set; the routing table may still use them
 }
 
 // NewView returns an empty View. The caller must Close it if it calls Set or Replicas.
@@ -86,7 +87,7 @@ func (v *View) Close() {
 	v.dialing.Wait()
 }
 
-// Use sets the policy for choosing pods. With off, no pod is chosen: calls go to each Service's own URL.
+// Use sets the policy for choosing pods. If "off" is true, no pod is chosen, and calls go to each Service's own URL.
 func (v *View) Use(p balance.Policy, off bool) error {
 	v.off.Store(off)
 	return v.Balancer.SetPolicy(p)

@@ -84,7 +84,7 @@ func (s *History) SetLimits(l HistoryLimits) {
 	}
 }
 
-// hop records the delivery attempt h. It caches the lookup of the step's statistics in known.
+// hop records the delivery attempt h. The parameter "known" caches the step's meter between calls.
 func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	slow := h.Leg == channel.ToStep && h.Halt == "" && !egress.FoundNoPlace(h.Result) && s.meters.of(h, known).add(h)
 	if s.set.Load().MaxBytes == 0 {

@@ -50,7 +50,7 @@ func texts(h *adminapi.Hop) [23]*string {
 const (
 	byReference = 1 << iota
 	answered
-	renamed // the reply has a new ID or source; must be among the first 7 flags, for decoder.renamed
+	renamed // the reply has a new ID or source; keep in the first 7 flags, as decoder.renamed reads one byte
 	slow
 	final
 	lateAnswer

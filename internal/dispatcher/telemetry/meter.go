@@ -112,7 +112,7 @@ type part struct {
 // Idle meters are deleted each time forgetMeters new meters have been added.
 const forgetMeters = 1000
 
-// of returns the meter of h's step, and caches it in known.
+// of returns the meter of h's step. The parameter "known" caches the result between calls.
 func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 	key := meterKey(h.Subscription, h.Identity)
 	if m := known.Load(); m != nil && m.key == key && !m.forgotten.Load() {

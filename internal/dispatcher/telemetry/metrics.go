@@ -71,7 +71,8 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// These labels, and those from kn_channel_name on, match Knative's so that existing dashboards work.
+			// Use Knative's labels, so that existing dashboards work. This applies to the constant labels, and to the second row of labels
+			// below.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",

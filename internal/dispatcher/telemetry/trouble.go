@@ -79,7 +79,7 @@ type failingTarget struct {
 	since     time.Time // when the trouble began
 	last      time.Time // time of the latest failure
 	succeeded bool      // the last attempt succeeded
-	replaced  bool      // that attempt went to another address, as the flow was edited
+	replaced  bool      // the last success was at a new address, because the flow was edited
 
 	waiting map[uint64]time.Time // next retry time, keyed by event hash
 

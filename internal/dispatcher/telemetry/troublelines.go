@@ -166,7 +166,7 @@ func (t *trouble) waits(s *failingTarget, now time.Time) string {
 // outcome summarizes what happened to the affected events, for the recovery message.
 func (s *failingTarget) outcome() string {
 	parts := []string{events(s.passed) + " got through"}
-	if s.passed == 0 { // only retries that this process has planned are counted
+	if s.passed == 0 { // do not say "0 events": s.passed counts only the retries that this process scheduled
 		parts[0] = "events get through"
 	}
 	for i, n := range s.final.all {

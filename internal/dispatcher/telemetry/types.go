@@ -41,7 +41,7 @@ func (t *types) label(of string) *string {
 		t.known = make(map[string]*string)
 		fallthrough
 	default:
-		kept := of // point to a copy: &of would move the parameter to the heap on every call
+		kept := of // copy first: taking the parameter's address would allocate on every call
 		t.known[of] = &kept
 	}
 	return t.known[of]

@@ -40,7 +40,7 @@ type DB struct {
 	pool     atomic.Pointer[sql.DB] // nil until the schema is up to date
 	wal      walState
 
-	// Tests change these.
+	// Tests override the fields below.
 	migrations           []string
 	now                  func() time.Time
 	space                func(dir string) (used, free int64, err error)
@@ -48,7 +48,7 @@ type DB struct {
 
 	writeLock chan struct{} // the write lock; guards the fields below
 	writer    *writer
-	lost      *history.Gap // the period whose history was in a damaged file; nil once the new file records this gap
+	lost      *history.Gap // the period lost with a damaged database file; nil once the new file records this gap
 	closed    bool
 }
 

@@ -95,7 +95,7 @@ func (s *selection) ofGroups(q *history.Query) *selection {
 
 // span is a range of an index in which runs are ordered by start time.
 type span struct {
-	// index is the name suffix of an index on sidestep_runs, or byLabel or byNumber.
+	// index names the index to use. It is the part of the name after "sidestep_runs_", or one of the constants byLabel and byNumber.
 	index, term string
 	args        []any
 }
@@ -138,7 +138,7 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 		s.and("r.started + r.took >= ?", q.EndedSince.UnixMicro())
 	}
 	if until := q.EndedUntil.UnixMicro(); !q.EndedUntil.IsZero() {
-		s.and(s.order+".started < ? AND r.started + r.took < ?", until, until) // the first term narrows the index range
+		s.and(s.order+".started < ? AND r.started + r.took < ?", until, until) // the condition on "started" alone is redundant, but narrows the index scan
 	}
 	return s
 }

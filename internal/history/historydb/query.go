@@ -199,7 +199,7 @@ func (r *reader) countLabelled(sums map[history.Count]int64, label span, q histo
 	return err
 }
 
-// sum evaluates the given SQL aggregate over the rows of s, using the given Grouping, and adds each group's result to sums.
+// sum groups the rows of s and evaluates the SQL aggregate "total" for each group. It adds the results to the map "sums".
 func (r *reader) sum(sums map[history.Count]int64, total string, s *selection, by history.Grouping) error {
 	var c history.Count
 	var runs, period int64

@@ -27,7 +27,7 @@ func (db *DB) RunPage(ctx context.Context, key history.Key, skip int) (*history.
 	})
 }
 
-// runWith loads a run's summary, and the entries whose names the choose callback returns.
+// runWith loads a run's summary and some of its entries. The callback returns the names of the entries to load.
 func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader, *row) ([]any, error)) (run *history.Run, err error) {
 	if db.Unused() {
 		return nil, history.ErrNotFound

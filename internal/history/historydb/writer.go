@@ -166,7 +166,7 @@ func insert(table, columns, tail string) bulk {
 	return bulk{"INSERT INTO " + table + " (" + columns + ") VALUES ", placeholders(strings.Count(columns, ",") + 1), ",", " " + tail}
 }
 
-// load is a statement with the values of all its rows, one row after the other.
+// load is a multi-row SQL statement together with its parameter values, in row order.
 type load struct {
 	bulk
 	values []any

@@ -22,7 +22,7 @@ func (k *Keeper) openPostgres(p manifest.Postgres) *historydb.DB {
 	address, query, _ := strings.Cut(p.URL, "?")
 	parameters, searchPath := strings.Split(query, "&"), ""
 	if i := slices.IndexFunc(parameters, func(s string) bool { return strings.HasPrefix(s, "search_path=") }); i >= 0 {
-		if path, err := url.PathUnescape(strings.TrimPrefix(parameters[i], "search_path=")); err == nil { // the driver reports an invalid value
+		if path, err := url.PathUnescape(strings.TrimPrefix(parameters[i], "search_path=")); err == nil { // an invalid value stays in the URL, so that the driver reports it
 			searchPath, p.URL = path, strings.TrimSuffix(address+"?"+strings.Join(slices.Delete(parameters, i, i+1), "&"), "?")
 		}
 	}

@@ -57,7 +57,8 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	return true
 }
 
-// isAtHost reports whether a join completed while one branch was still running at the join's own subscription.
+// isAtHost reports whether a branch was still running when its join completed. It checks only the branch that shares a subscription
+// with the join.
 func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	host := subscriptionOf(joined)
 	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {

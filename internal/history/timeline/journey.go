@@ -109,7 +109,8 @@ func (j *Journey) Tally() Tally {
 	return t
 }
 
-// waits returns the periods that the event spent in a join, awaiting a slot, a late answer or delayed delivery, or as a dead letter.
+// waits returns the periods in which the event waited for a join, a concurrency slot, a late answer or a delayed delivery. Time spent
+// as a dead letter counts too.
 func (j *Journey) waits() (all []span) {
 	begin, end := j.begin(), j.end()
 	began := make(map[string]time.Duration) // start of each wait, by join key; for dead letters, by subscription or Sequence
@@ -117,7 +118,7 @@ func (j *Journey) waits() (all []span) {
 		h := &j.Hops[i]
 		start, key := h.Start.Sub(begin), h.For
 		if !isJoin(h.Dest) {
-			if key = subscriptionOf(h); isSequence(channelOf(h)) { // an edit may move a dead letter to another subscription
+			if key = subscriptionOf(h); isSequence(channelOf(h)) { // key by Sequence, because an edit may move a dead letter to another subscription
 				key, _ = adminapi.FlowOf(channelOf(h))
 			}
 		}

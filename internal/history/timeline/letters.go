@@ -56,7 +56,7 @@ func OfLetter(l *adminapi.DeadLetter) adminapi.Now {
 	if l.Task != "" {
 		n.Tasks, n.Text = []string{l.Task}, "at "+withTasks(terminal.Text(l.Step), l.Task)
 	}
-	if l.Answered && l.Cause == "not-joined" { // A Parallel's join is kept at its first branch, which has not failed.
+	if l.Answered && l.Cause == "not-joined" { // Blame the join. l.Step is the Parallel's first branch, which only stores the join.
 		n.Text = "at the join"
 	} else if l.Answered {
 		n.Text += ", whose answer " + Place(l.Destination) + " did not take"

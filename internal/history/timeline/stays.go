@@ -146,7 +146,7 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 		n.Because, n.Next = s.Problem, nil
 		return
 	}
-	awaitsPods := s.Limit != nil && s.Limit.PerPod > 0 // then even an event whose last attempt failed waits for a pod
+	awaitsPods := s.Limit != nil && s.Limit.PerPod > 0 // with a per-pod limit, retries also wait for a ready pod
 	if w.Backlog != nil && (n.Because == "" || awaitsPods) {
 		if s = w.Backlog(s); s != nil && adminapi.LacksPod(s.Servers) {
 			n.Because = adminapi.NoReadyPod

@@ -54,7 +54,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
 	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
-		// We cannot tell which Trigger the event waits for, because it stays in the Broker's log until all are done.
+		// We cannot tell which Trigger the event waits for, because the event stays in the Broker's log until all Triggers are done with it.
 		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
 	}
 	if r.LeavesStepOut() {
@@ -168,7 +168,7 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			}
 			return began(&e).Before(n.Since.Add(clocksDiffer)) && slices.ContainsFunc(e.Now, isUnfinished)
 		},
-		func(e adminapi.Event) bool { // Second choice: an event that seems to begin too late, as its first attempts were evicted.
+		func(e adminapi.Event) bool { // Second choice: ignore the start time, as the event's first attempts may have been evicted.
 			return n.State != adminapi.Cancelled && slices.ContainsFunc(e.Now, func(other adminapi.Now) bool {
 				return inDoubt(other) || isUnfinished(other) && other.Subscription == n.Subscription
 			})

@@ -75,7 +75,7 @@ type whereabouts struct {
 	reached map[string]time.Time
 	ends    []adminapi.Now // final outcomes that are more specific than "done"
 	doubts  []doubt
-	chain   time.Time                // start of the current chain of calls; copied to each new entry of the map "at"
+	chain   time.Time                // when the current series of direct step-to-step calls began; see stay.chain
 	parts   map[string]*adminapi.Hop // hops that handed a part to a join, keyed by join key
 	seen    []string
 	leftOut []string
@@ -188,7 +188,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	w.enter(h)
 }
 
-// see notes that the step of h has seen the event.
+// see adds h's step to the list of steps that have received the event.
 func (w *whereabouts) see(h *adminapi.Hop) {
 	if step := stepOf(h); !slices.Contains(w.seen, step) {
 		w.seen = append(w.seen, step)

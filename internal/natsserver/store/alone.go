@@ -70,7 +70,7 @@ func companionOptions(of *server.Options) *server.Options {
 		Cluster: server.ClusterOpts{
 			Name: of.Cluster.Name, Username: of.Username, Password: of.Password,
 			Host: "127.0.0.1", Port: server.RANDOM_PORT,
-			NoAdvertise: true, // clients must not discover the companion
+			NoAdvertise: true, // clients must not discover this dummy server
 		},
 		Routes: of.Routes,
 	}

@@ -26,7 +26,7 @@ type Program struct {
 	Clients        standalone.Clients
 	Stdout, Stderr io.Writer
 
-	describe func(use, about string, flags *flag.FlagSet) // if set, gets the help in place of Stderr
+	describe func(use, about string, flags *flag.FlagSet) // if set, is called with the help, which is then not printed to Stderr
 }
 
 // Command is a subcommand, named by the first argument.

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Start runs the listeners until the test ends.
+// Start starts Envoy with the Mesh's listeners. Envoy runs until the test ends.
 func (m *Mesh) Start() {
 	t := m.t
 	t.Helper()

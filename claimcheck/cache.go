@@ -28,7 +28,8 @@ type cache struct {
 	taken  int              // total size of all buffers, in bytes
 }
 
-// maxCachedPayload is the size limit for cached payloads. Caching a larger one gains little, as opening it is a small part of its cost.
+// maxCachedPayload is the size limit for cached payloads. The cache saves the time to open a stored object, which matters little for
+// larger payloads.
 const maxCachedPayload = 2 << 20
 
 // minCacheBuffer is the smallest buffer size. Buffer sizes double from there.
@@ -73,7 +74,7 @@ func (k *cache) begin(length int64) *cachedPayload {
 	return &cachedPayload{cache: k, data: buf[:length], users: 1}
 }
 
-// take finds room in the cache, or returns false. The buffer is a recycled one, or nil if the caller must allocate it.
+// take reserves size bytes in the cache, or returns false. buf is a recycled buffer, or nil if the caller must allocate the buffer.
 func (k *cache) take(size int) (buf []byte, ok bool) {
 	for {
 		if free := k.free[size]; len(free) > 0 {

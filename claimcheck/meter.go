@@ -53,7 +53,8 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end stops the upload: further reads fail with why. Its bytes stop counting as used space at once, which leaves room for other uploads.
+// end stops the upload, so that further reads return the given error. The upload's bytes immediately stop counting as used space, which
+// leaves room for other uploads.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

@@ -67,7 +67,7 @@ type stream struct {
 	held      check
 	left      int64 // payload bytes not read yet
 	rest      []byte
-	done      bool // whether the payload is verified, so that rest may be returned
+	done      bool // whether the payload is verified, so that Read may return the withheld last bytes
 	err       error
 }
 

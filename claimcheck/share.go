@@ -41,7 +41,8 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add counts n more bytes of an upload against the namespace. It returns a QuotaError if the bytes still to come (following) will not fit.
+// add counts n more bytes of an upload against the namespace. The second argument is the number of bytes still to come. If they will
+// not fit, add returns a QuotaError.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

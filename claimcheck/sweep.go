@@ -71,8 +71,8 @@ type sweep struct {
 	seed   maphash.Seed
 	total  *Swept
 
-	namespaces map[string]time.Time // cached results of oldest
-	unknown    error                // errors returned by oldest, joined
+	namespaces map[string]time.Time // cached results of the oldest() callback
+	unknown    error                // errors of the oldest() callback, joined
 }
 
 // candidate is a payload that has expired according to its name. A renewal or a link may still extend its life.

@@ -36,7 +36,7 @@ var errNoSidecar = errors.New("the answer has no outcome: it does not come from 
 
 // read validates the sidecar's outcome against the request, and sets a.wrong if it is invalid.
 func (a *attempt) read(got *egress.Result) {
-	if !a.parsed { // parse the outcome now: the client skips this hook for statuses without an event
+	if !a.parsed { // the client does not call the a.before hook for statuses without an event, so call it here
 		a.before(got.Fields)
 	}
 	if a.wrong != nil {

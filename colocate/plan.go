@@ -26,9 +26,9 @@ type plan struct {
 	calls      []call        // the chain's steps, up to the first that matches no Service
 	chooses    bool          // whether each step's response selects the next step, as with a Broker's Triggers
 	runs       []run         // sorted longest first
-	standIn    *pod          // the stand-in of the first step, if any, even if it is not usable
+	standIn    *pod          // the Knative Service that runs the first step along with others, if any; may be unusable
 	alone      atomic.Int32  // consecutive requests in which only one step ran in the pod
-	skipped    atomic.Uint32 // events since the field alone reached aloneRuns; used to retry the sidecar now and then
+	skipped    atomic.Uint32 // events since plan.alone reached aloneRuns; used to retry the sidecar now and then
 	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until a slip has turned out too large
 }
 
@@ -107,7 +107,7 @@ func (l *plan) findRuns(x *index) {
 	slices.SortStableFunc(l.runs, func(a, b run) int { return len(b.calls) - len(a.calls) })
 }
 
-// in returns the calls that can be made in a pod.
+// in returns the plan's calls that the pod d can run.
 func (l *plan) in(d *pod) (calls []call) {
 	for i := range l.calls {
 		if _, ok := d.ports[l.calls[i].service]; ok {

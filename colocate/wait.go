@@ -100,7 +100,8 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	// A slot in this pod was freed for us. The balancer skips the pod only because an outdated "busy" arrived late, so retry now.
+	// This attempt was woken because the pod has a free slot. The balancer skipped the pod only because an outdated "busy" answer arrived
+	// afterwards. So retry now instead of waiting.
 	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):

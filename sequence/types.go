@@ -36,7 +36,7 @@ type Ref struct {
 // resolved against Ref's address.
 type Destination struct {
 	Ref *Ref
-	// URI is absolute without a Ref and relative with one; "" for none.
+	// URI is absolute if Ref is nil, and otherwise relative to Ref's address. It is "" if not set.
 	URI string
 	// CACerts are PEM certificates, "" for none.
 	CACerts string

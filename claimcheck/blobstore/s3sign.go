@@ -27,7 +27,7 @@ func leaveEncodingUnsigned(stack *middleware.Stack) error {
 	return stack.Finalize.Insert(after, "Signing", middleware.After)
 }
 
-// withHeader calls change with each request before it is sent.
+// withHeader returns a middleware that lets the given function edit each request before it is sent.
 func withHeader(change func(*smithyhttp.Request)) func(
 	context.Context, middleware.FinalizeInput, middleware.FinalizeHandler,
 ) (middleware.FinalizeOutput, middleware.Metadata, error) {

@@ -149,7 +149,8 @@ func (r *reader) seek(k, n, entry uint64) error {
 	if entry == at+n { // the chunks are contiguous in the stream
 		at, index = at+k, k
 	}
-	// Guess chunk k's sequence by assuming that no other messages lie in between. The guess can only fall short, so repeat from there.
+	// Guess chunk k's stream sequence by assuming that the chunks are contiguous. If other messages lie between them, the guess lands
+	// before chunk k, never after it. In that case, guess again from the new position.
 	for tries := 0; index < k && tries < seekTries; tries++ {
 		to := at + k - index
 		switch pending, certain, err := r.pending(to); {

@@ -26,7 +26,7 @@ func (s *store) PutMemory(length int64) int64 {
 	if length < 0 {
 		return inFlight
 	}
-	return min(max(3*length, smallChunk), inFlight) // 3x, because a growing buffer briefly exists in both sizes
+	return min(max(3*length, smallChunk), inFlight) // 3x: while a buffer grows, both the old and the new buffer exist
 }
 
 // upload writes an object in the client library's format, which any NATS tool can read. It avoids the library's Put, which

@@ -24,7 +24,7 @@ type pod struct {
 	steps   []Load
 	elapsed average // seconds that a chain takes, network included
 	link    link
-	rate    float64 // calls per second, as of the time in rated
+	rate    float64 // calls per second at the time pod.rated
 	rated   time.Duration
 }
 

@@ -16,7 +16,7 @@ type candidate struct {
 	weight int
 }
 
-// newTier builds the tier that replaces old, which may be nil.
+// newTier builds a tier from the candidates. The second argument is the tier being replaced, or nil.
 func newTier(cs []candidate, old *tier) *tier {
 	t := &tier{candidates: cs, byID: make(map[string]*member, len(cs))}
 	for _, c := range cs {
@@ -101,7 +101,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	i := (r >> 32) * n >> 32
 	j := i + 1 + (r&0xffffffff)*(n-1)>>32
 	a, b := t.from(i, n, nil, q), t.from(j, n, nil, q)
-	if a == b { // both draws ended at the same candidate after skipping disallowed ones, so look for a different b
+	if a == b { // skipping disallowed candidates led both random picks to the same candidate, so pick another b
 		b = t.from(j, n, a, q)
 	}
 	switch {

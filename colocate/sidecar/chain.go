@@ -240,7 +240,7 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 // send calls the step with the current event. The call may already be running, fed by the previous step's streamed answer; send then only
 // waits for it. If the step gets a URL in place of the data, that URL is returned as link.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// Always advance the trace context here. If relay.Offer has already started this call, it advanced only its own copy.
+	// Advance the chain's trace context even if relay.Offer has already started this call, because Offer advanced only a copy.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""

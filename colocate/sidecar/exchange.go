@@ -158,7 +158,7 @@ func (s *Server) runChain(ctx *fasthttp.RequestCtx, c *chain) {
 		c.reading = time.Since(c.began)
 	}
 	conn.begin(h11(ctx))
-	defer conn.end() // stops heartbeats early enough: fasthttp writes the answer only after the handler returns
+	defer conn.end() // heartbeats stop before the answer, which fasthttp writes only after the handler returns
 	if err := c.run(conn.ctx); err != nil {
 		s.hangUp(ctx, err)
 		return
@@ -308,7 +308,7 @@ func linger(ctx *fasthttp.RequestCtx) {
 	}
 }
 
-// refuse answers that no step was run, and why. at is the index of the chain's first step, if known.
+// refuse answers that no step was run, and why. The argument "at" is the index of the chain's first step, if known.
 func (s *Server) refuse(ctx *fasthttp.RequestCtx, at int, r *refusal) {
 	if r.reason == wire.NotMine {
 		s.s.counts.refused.Add(1)
@@ -322,7 +322,7 @@ func (s *Server) refuse(ctx *fasthttp.RequestCtx, at int, r *refusal) {
 // logInterval limits how often refused chains are logged, because a dispatcher with a wrong key sends many.
 const logInterval = 10 * time.Second
 
-// due reports whether logInterval has passed since the time in last, and if so sets last to now.
+// due reports whether logInterval has passed since the given timestamp. If so, it sets the timestamp to the current time.
 func due(last *atomic.Int64) bool {
 	now, before := time.Now().UnixNano(), last.Load()
 	return now-before >= int64(logInterval) && last.CompareAndSwap(before, now)

@@ -47,7 +47,7 @@ func byReference(e *event.Event, extra []event.Attribute, base string) (*event.E
 // alone. An error wraps ErrReply if the step is at fault, and ErrPayloadFull if not.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
-	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // a dataref copied from sent is the client's: keep it
+	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // keep a dataref that the client set and the step only copied
 		return reply, nil
 	}
 	name, ours := s.within(ref)

@@ -91,7 +91,7 @@ func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
 		c.marker = &marker{from, len(c.outcome.Ran)}
-		c.s.memory.Force(int64(len(from.event.Data))) // charge the retained input; c.replies covers only the last two events
+		c.s.memory.Force(int64(len(from.event.Data))) // count the kept input's memory; c.replies counts only the last two events
 		return
 	case !passed && c.marker != nil:
 		c.s.spool.drop(c.owner, c.dropMarker().event.Payload)

@@ -25,7 +25,7 @@ func (s *Sidecar) appendReport(dst []byte, elapsed time.Duration) []byte {
 	if elapsed > 0 {
 		dst = appendSeconds(append(dst, ",named_metrics.sidestep.elapsed:"...), elapsed.Seconds())
 	}
-	var reported [MaxPorts]bool // steps written in the first pass; checking their load again would be racy
+	var reported [MaxPorts]bool // steps already in the report; a step's load may change between the two passes
 	for _, busyOnly := range [...]bool{true, false} {
 		for i, st := range s.steps {
 			if len(dst)-start > maxReport-256 {

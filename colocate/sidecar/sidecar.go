@@ -55,7 +55,7 @@ type call struct {
 	target  egress.Target
 	extra   []event.Attribute
 	timeout time.Duration
-	links   string // the base of the step's links; "" if it gets files
+	links   string // base URL of the payload links that the step gets; "" if it gets file URLs
 }
 
 // New returns a Sidecar that refuses all routing slips until Trust is called. The caller must Close it.

@@ -25,7 +25,7 @@ type path struct {
 type share struct {
 	upTo                int
 	headers             []event.Attribute
-	servers, activators []*peer          // activators are the fallback for when none of the pods in servers is usable
+	servers, activators []*peer          // the activators are used only if no server is usable
 	groups              []*servers.Group // tried in order: the group of servers, then the group of activators
 }
 

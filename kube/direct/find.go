@@ -26,7 +26,7 @@ type ingress struct {
 
 // endpoints holds an EndpointSlice's addresses that accept plain HTTP/1.1, as host:port.
 type endpoints struct {
-	service   string // "namespace/name" of the Service that KIngresses name
+	service   string // "namespace/name" of the revision's Service, as KIngresses refer to it
 	pods      bool   // the addresses are the revision's pods, never activators
 	ready     bool   // an endpoint is ready, with whatever protocol
 	addresses []string

@@ -132,7 +132,8 @@ func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error
 	return nil
 }
 
-// contained wraps set, so that a panic does not crash the informer's process. An object that causes a panic is treated as deleted.
+// contained wraps an informer's callback, so that a panic does not crash the process. An object that causes a panic is treated as
+// deleted.
 func (r *Router) contained(set func(key string, object any) bool) func(key string, object any) bool {
 	return func(key string, object any) (news bool) {
 		if panics.Contain(r.logger, func() error { news = set(key, object); return nil }, "object", key) != nil {

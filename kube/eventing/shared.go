@@ -72,7 +72,7 @@ func reasonOf(err error) string {
 	return "ChannelFailed"
 }
 
-// ensure creates or updates a channel to match want, and returns the resulting channel.
+// ensure creates the desired channel, or updates the existing channel to match. It returns the resulting channel.
 func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1.SidestepChannel) (*v1alpha1.SidestepChannel, error) {
 	is := new(v1alpha1.SidestepChannel)
 	err := r.Client.Get(ctx, client.ObjectKeyFromObject(want), is)

@@ -56,7 +56,7 @@ type Objects struct {
 	Pods     []*corev1.Pod
 	// NoPods is set if Slices and Pods were not read.
 	NoPods bool
-	// NoSlipKey is Watcher.NoSlipKey.
+	// NoSlipKey is true if NoPods was set because the process has no key to sign routing slips.
 	NoSlipKey bool
 }
 

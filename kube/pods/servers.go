@@ -94,7 +94,7 @@ func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pod
 				e.Conditions.Ready != nil && !*e.Conditions.Ready {
 				continue
 			}
-			if e.Hints != nil { // max picks the same reason whatever the order of the objects
+			if e.Hints != nil { // if several reasons apply, max() makes the choice independent of the endpoints' order
 				doubt = max(doubt, "its endpoints have topology hints")
 			}
 			if p := pods[key(t.Namespace, t.Name)]; p != nil {
@@ -116,7 +116,7 @@ func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pod
 // distinct sorts pods, and keeps one address of each. A dual-stack pod keeps the address in the Service's IP family.
 func distinct(pods []servers.Pod, ipv6 bool) []servers.Pod {
 	slices.SortFunc(pods, func(a, b servers.Pod) int {
-		if ipv6 { // the bracket of an IPv6 address sorts after all digits
+		if ipv6 { // reverse the order to put IPv6 addresses first, because their "[" sorts after all digits
 			a.Address, b.Address = b.Address, a.Address
 		}
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Address, b.Address), cmp.Compare(a.Name, b.Name))

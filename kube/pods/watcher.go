@@ -34,7 +34,8 @@ type Watcher struct {
 	// NoPods disables watching Pods, for a process that cannot or need not read them. The Watcher then finds no steps that share
 	// a pod, but still reads the Services' annotations.
 	NoPods bool
-	// NoSlipKey says that NoPods is set because the process has no key for routing slips, so no permission would help.
+	// NoSlipKey is true if NoPods was set because the process has no key to sign routing slips. Granting the permission to read Pods would
+	// then not help.
 	NoSlipKey bool
 	// Self is the pod of the process, as "namespace/name".
 	Self string

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// warningPoll is how often the dispatchers are polled for problems that only they can detect. They may not write a status.
+	// warningPoll is how often the dispatchers are polled for problems that only they can detect. Polling is needed because dispatchers
+	// have no permission to write a channel's status.
 	warningPoll = 10 * time.Second
 	// warningItems is the maximum number of Triggers or steps listed in a condition.
 	warningItems = 32

@@ -298,7 +298,7 @@ func (w *work) store(ctx context.Context) (err error) {
 			manage.MarkTrue(v1alpha1.ConditionBackendReady)
 			return
 		}
-		w.invalidateLag(w.key()) // make the retry measure the lag; otherwise it could skip the backend and wrongly report success
+		w.invalidateLag(w.key()) // force the retry to query the backend, or it could report success without checking
 		manage.MarkFalse(v1alpha1.ConditionBackendReady, reasonOf(err), "%v", err)
 	}()
 	if err := w.locate(ctx); err != nil {

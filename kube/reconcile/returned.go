@@ -83,7 +83,7 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 		sub.Delivery.Format = &json // set it here, as the new channel has no Subscription to read the format from
 	}
 	if *sub.Delivery == (eventingduckv1.DeliverySpec{Format: sub.Delivery.Format}) {
-		// Set the retries explicitly. The older release would by default allow only one attempt, and these events have had theirs.
+		// Set the retries explicitly. By default the older release allows only one attempt, which these events have already used.
 		n := int32(retries)
 		sub.Delivery.Retry = &n
 	}

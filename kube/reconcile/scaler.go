@@ -51,7 +51,7 @@ type Scaler struct {
 	Client client.Client
 	// Namespace and Deployment name the dispatchers' Deployment.
 	Namespace, Deployment string
-	// Limits returns the limits in config-sidestep; zero leaves scaling to others.
+	// Limits returns the minimum and maximum number of dispatchers from config-sidestep. The zero value turns the Scaler off.
 	Limits      func() manifest.Dispatchers
 	Dispatchers *Dispatchers
 	Events      events.EventRecorder
@@ -66,7 +66,7 @@ type Scaler struct {
 	reporter    string              // the pod that reports the backlog
 	lastMessage string              // last message emitted about another scaler
 	byHand      handSet
-	number      int32 // last known replica count, to detect changes without a field manager; 0 if unknown
+	number      int32 // last known replica count, or 0; reveals changes that managedFields does not record
 
 	wanted, needed *prometheus.GaugeVec
 }

@@ -133,7 +133,7 @@ func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	return w.haveEvents(ctx, append(slices.Concat(others, others), w.c))
 }
 
-// isLost reports whether part, a step or branch, has been cut from the end of a Sequence or Parallel that still exists.
+// isLost reports whether the given step or branch has been cut from the end of a Sequence or Parallel that still exists.
 func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (bool, error) {
 	if part.Flow == "" {
 		return false, nil

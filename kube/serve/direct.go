@@ -122,7 +122,7 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	var bypassed bool
 	var looked time.Time
 	look := func() error {
-		if bypassed, looked = bypass(), time.Now(); !bypassed { // Serving is watched only to wake its Services
+		if bypassed, looked = bypass(), time.Now(); !bypassed { // direct calls are off, so the router is only needed to wake Services
 			p.router.Respect(func(string) error { return errGatewayWanted })
 			return nil
 		}
@@ -136,7 +136,7 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 		}
 		return err
 	}
-	for p.colocation.found.Load() == nil { // wait for pod discovery, because look needs it to detect a service mesh
+	for p.colocation.found.Load() == nil { // wait for pod discovery, which look() needs to detect a service mesh
 		if !sleep.For(ctx, settingPoll/10) {
 			return nil
 		}

@@ -180,7 +180,7 @@ func (s *resources) run(ctx context.Context, changed func()) {
 	}
 }
 
-// use makes state the current state, and opens as many of its backends as it can.
+// use puts the given state into effect, and opens as many of the state's backends as it can.
 func (s *resources) use(ctx context.Context, state *clusterbackends.State, version string) {
 	s.mu.Lock()
 	s.state, s.version = state, version
@@ -249,7 +249,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the engine's access to the store for large payloads. The function at returns the base URL for links to those payloads.
+// payloads returns the engine's access to the store for large payloads. The callback returns the base URL for payload links.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }

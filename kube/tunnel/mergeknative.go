@@ -110,7 +110,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 	}
 	bound := func(names ...string) (n int64) {
 		for _, name := range names {
-			v, _ := strconv.ParseInt(r.Metadata.Annotations[autoscaling+name], 10, 32) // Serving has checked it
+			v, _ := strconv.ParseInt(r.Metadata.Annotations[autoscaling+name], 10, 32) // Serving has validated the value
 			n = cmp.Or(n, v)
 			delete(r.Metadata.Annotations, autoscaling+name)
 		}

@@ -223,7 +223,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	for i := range c.Status.Positions {
 		p := &c.Status.Positions[i]
 		if !p.Delivered() {
-			out.ShortCircuit = channel.Never // store every event; otherwise this group, which gets no deliveries now, would miss some
+			out.ShortCircuit = channel.Never // store every event, so that this inactive consumer group misses none
 			continue
 		}
 		spec := Current(c, p)
@@ -336,7 +336,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	}
 	if in.Subscriber != nil && in.Subscriber.Channel == "" {
 		address := in.Subscriber.Target.URL
-		if object == nil || object.Ref == nil || object.URL != address { // ignore object if it describes an earlier subscriber URL
+		if object == nil || object.Ref == nil || object.URL != address { // ignore annotations recorded for an earlier subscriber URL
 			in.Step = b.stepAt(address)
 		} else if in.Step, err = b.services.stepOf(c.Namespace, object); err != nil {
 			b.warn(c, s, fmt.Errorf("%s %s: %w", object.Ref.Kind, object.Ref.Name, err))

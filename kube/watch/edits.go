@@ -82,7 +82,7 @@ func (w *Watcher) mayWait(flow string) bool {
 	return !e.late
 }
 
-// endEdits forgets the Sequence edits that are complete, which are those that the latest table build no longer had to wait for.
+// endEdits forgets the Sequence edits that are complete. An edit is complete if the latest build of the table did not wait for it.
 func (w *Watcher) endEdits() {
 	for flow, e := range w.edits {
 		if !e.seen {

@@ -68,7 +68,7 @@ func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 // the stored events wait and other channels keep working.
 func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Channel, entry dispatcherstatus.Entry) {
 	var own []*channel.Subscription
-	if c.Spec.Trigger != nil { // without a paused subscription on the placeholder, the Broker would skip this Trigger's events
+	if c.Spec.Trigger != nil { // give the placeholder a paused subscription, or the Broker would skip this Trigger's events
 		for i := range c.Status.Positions {
 			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
 				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})

@@ -62,7 +62,7 @@ func claimCheck(v value, c *ClaimCheck) {
 	if c.MaxEventBytes < c.Threshold {
 		v.problem("maxEventBytes is %d, less than the threshold of %d bytes", c.MaxEventBytes, c.Threshold)
 	}
-	// Any event below the threshold must also be accepted as a structured-mode CloudEvent, so that limit cannot be lower.
+	// MaxStructuredBytes must not be below the threshold, because an event that is stored inline must also be accepted in structured mode.
 	if c.MaxStructuredBytes < c.Threshold {
 		v.problem("maxStructuredBytes is %d, less than the threshold of %d bytes", c.MaxStructuredBytes, c.Threshold)
 	}

@@ -83,7 +83,7 @@ func (d *document) destination(v value, mixed fields) *sequence.Destination {
 		"uri":     func(v value) { uri, dest.URI = v, d.uri(v) },
 		"CACerts": func(v value) { dest.CACerts = certificates(v) },
 		"audience": func(v value) {
-			if dest.Audience = v.str(); dest.Audience != "" && d.load.places == nil { // places is set only on a cluster
+			if dest.Audience = v.str(); dest.Audience != "" && d.load.places == nil { // d.load.places is nil outside a cluster
 				d.pass(v, "has no effect outside a cluster: the call gets no token")
 			}
 		},

@@ -61,7 +61,7 @@ func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 		}
 	}
 	for i := known; i < len(m.pairs); i += 2 {
-		m.has[m.pairs[i].Value] = true // marking keys earlier would make the loop above hide duplicates that must be reported
+		m.has[m.pairs[i].Value] = true // mark keys only now, or the loop above would drop duplicate keys that must be reported
 	}
 	return from
 }

@@ -58,7 +58,7 @@ func (s *Set) Servers() (all []servers.Declared) {
 		annotations.Apply(&t)
 		d := servers.Declared{Service: servers.Service{Origins: []egress.Origin{t.Origin()}, Pods: local[key]}, Limited: t.MaxInFlightPerPod > 0}
 		scheme, _, _ := strings.Cut(svc.address, ":")
-		d.ID = scheme + " " + key.String() // queued calls keep their scheme, so they cannot follow the Service to another
+		d.ID = scheme + " " + key.String() // a new scheme needs a new ID, because queued calls still use the old scheme
 		if svc.apart || svc.byURL {
 			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
 		}

@@ -109,7 +109,7 @@ func checkedAddress(v value, s string) string {
 	return u.Scheme + "://" + u.Host
 }
 
-// parseURL reads an absolute URL of http or https; why describes the fault, if any.
+// parseURL parses an absolute http or https URL. If the URL is invalid, the second result says why.
 func parseURL(s string) (u *url.URL, why string) {
 	u, err := url.Parse(s)
 	switch {

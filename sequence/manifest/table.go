@@ -107,7 +107,7 @@ type tableBuilder struct {
 	build   tables.Builder
 	// kinds maps the channel of each Broker and Trigger to that object's kind.
 	kinds map[string]string
-	// services are the set's ServiceNames.
+	// services holds the result of Set.ServiceNames.
 	services map[string]string
 }
 

@@ -98,7 +98,7 @@ func (d *document) decodeWorkflow(root value) {
 	for _, inner := range p.Flows {
 		d.innerWorkflow(d.placeIn(root, inner), w, inner.Name)
 	}
-	origin := value{offset: root.offset} // the check must not keep the YAML tree in memory
+	origin := value{offset: root.offset} // copy only the offset, so that the closure below does not keep the YAML tree in memory
 	d.load.checks = append(d.load.checks, func(*index) {
 		for _, other := range p.OtherVersions(d.definitionOf) {
 			d.pass(d.placeIn(origin, other), "%s", other.Name)
@@ -289,7 +289,8 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 	d.load.declared[key], d.load.set.triggers = on, append(d.load.set.triggers, t)
 }
 
-// wakesOf returns the wake annotations of the Services in w's namespace whose addresses w writes out.
+// wakesOf returns Services' wake annotations, keyed by host:port. It covers the Services in the workflow's namespace whose addresses
+// appear literally in the workflow's definition.
 func (b *tableBuilder) wakesOf(w *workflowFile) (wakes map[string]string) {
 	for key, to := range b.index.referents {
 		if to.annotations.Wake == "" || key.namespace != w.Namespace {

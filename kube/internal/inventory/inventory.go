@@ -61,7 +61,7 @@ func (l List) Of(log string) List {
 	return l[first:end:end]
 }
 
-// Without returns the entries whose groups are not in others.
+// Without returns the entries of l whose consumer groups are not in the given list.
 func (l List) Without(others List) (rest List) {
 	for _, e := range l {
 		if !slices.ContainsFunc(others.Of(e.Log), func(o Entry) bool { return o.Group == e.Group }) {

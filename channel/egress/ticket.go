@@ -44,7 +44,8 @@ func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string
 	return e.enter(ctx, e.lane, w, path, free)
 }
 
-// enter waits for a slot on l. Under a per-pod limit, it then waits for a free pod too.
+// enter waits until the server's concurrency limit admits a request. If each pod has its own limit, it also waits for a pod that is
+// below it.
 func (e *endpoint) enter(ctx context.Context, l *lane, w route, path string, free bool) (s slot, err error) {
 	if s.lane, s.waited, err = e.pool.limiter.acquireAt(ctx, l, path, free); err != nil || w.limit == 0 {
 		return s, err

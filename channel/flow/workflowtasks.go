@@ -14,7 +14,7 @@ var ErrAbandoned = errors.New("the run no longer waits for the call: a timeout h
 // TaskAttribute lists the paths of the workflow tasks at which a stored run is waiting, or at which a dead letter failed.
 const TaskAttribute = "sidesteptask"
 
-// maxTaskBytes is the length at which no more tasks are added to a TaskAttribute.
+// maxTaskBytes limits the list of task names in a TaskAttribute. Once the list is this long, further names are left out.
 const maxTaskBytes = 1 << 10
 
 // AtTasks returns e with a TaskAttribute, or without that attribute if there are no tasks.

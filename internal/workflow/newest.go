@@ -232,7 +232,7 @@ func kindOfTask(t *task) taskKind {
 	return k
 }
 
-// tasksWithin returns the nested task list of t that f's child frames refer to.
+// tasksWithin returns the tasks that are nested in a task. For a try task, the frame decides between its body and its error handlers.
 func tasksWithin(t *task, f *frame) list {
 	switch b := t.body.(type) {
 	case doTask:

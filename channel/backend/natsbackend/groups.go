@@ -203,7 +203,7 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 		switch {
 		case err == nil && stream == nil:
 			return nil, backend.ErrNotFound
-		case err == nil: // the stream has just been created, so ask again
+		case err == nil: // the missing stream exists by now, so look for the consumer again
 			c, err = ask(ctx, b.catalog.requests, b.config.RequestTimeout, look)
 		}
 	}

@@ -330,7 +330,7 @@ func (snd *sender) finishIntents(ending flow.Ending) {
 	}
 }
 
-// sawCopy reports whether another task had already started one of this task's calls.
+// sawCopy reports whether the event was delivered twice, and the other delivery has already begun one of its unrepeatable calls.
 func (snd *sender) sawCopy() bool {
 	return slices.ContainsFunc(snd.intents, func(i *Intent) bool { return !i.stored })
 }

@@ -75,8 +75,8 @@ func (t *task) beginsSleep() bool {
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether this event could stall the log by waiting in memory. Later events with its key would wait too, each in an
-// in-flight slot. That matters once more than half of the slots are in use.
+// holdsUp reports whether the event has an ordering key while over half of the in-flight slots are in use. Such an event must not wait
+// in memory, because later events with its key could fill the remaining slots.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }

@@ -152,7 +152,7 @@ func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 
 func (n *notes) End(ending flow.Ending) flow.Ending {
 	switch ending {
-	case flow.Repeated, flow.Poisoned: // discard the current run's page, because another copy of the event will record that run
+	case flow.Repeated, flow.Poisoned: // this task does not finish the run, so discard the history that it has collected
 		n.pages = slices.DeleteFunc(n.pages, func(p *Page) bool { return p == n.page })
 	case flow.GivenBack:
 		n.giveBack()

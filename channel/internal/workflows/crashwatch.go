@@ -103,7 +103,7 @@ func newCrashWatch(notes crashNotes, q *cpuQueue, logger *slog.Logger) *crashWat
 	return &crashWatch{notes: notes, cpu: q, logger: logger, began: time.Now(), checked: make(chan struct{}), logs: make(map[string]*suspectStreak)}
 }
 
-// suspectOrigin describes the record behind a piece of work, so that isSuspect can tell whether it may have caused a crash.
+// suspectOrigin says where a run's record came from. isSuspect uses it to judge whether that run may have crashed a process.
 type suspectOrigin struct {
 	// Log is the log that holds the work. Window is how many of its records a process handles concurrently.
 	Log    string

@@ -67,7 +67,7 @@ func newNATSTrial(t *testing.T) *natsTrial {
 }
 
 // ServeHTTP is the step of all flows. It fails one event of each key once, so that events have to wait for a retry. The
-// long-lived flow ordered0 is exempt, because its ordered queue would never catch up with its sender.
+// long-lived flow ordered0 is exempt, because in older releases its ordered queue never catches up with its sender.
 func (r *natsTrial) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	key, id := q.Header.Get("Ce-Partitionkey"), q.Header.Get("Ce-Id")
 	n, _ := strconv.Atoi(id)
@@ -162,7 +162,9 @@ func (r *natsTrial) drain(f *natsFlow) {
 func (r *natsTrial) logStreamsIfFailed() {
 	for n := 0; n < natsStreams && r.Failed(); n++ {
 		nc := r.cluster.Connect(r).Conn()
-		for operation, question := range map[string]string{"STREAM.INFO": `{"subjects_filter":">"}`, "CONSUMER.LIST": ""} {
+		for operation, question := range map[string]string{
+			"STREAM.INFO": `{"subjects_filter":">"}`, "CONSUMER.LIST": "", "STREAM.MSG.GET": `{"seq":1,"next_by_subj":"sidestep.log.>"}`,
+		} {
 			if m, err := nc.Request(fmt.Sprintf("$JS.API.%s.sidestep-%02x", operation, n), []byte(question), 10*time.Second); err == nil {
 				r.Logf("%s", m.Data)
 			}
@@ -209,6 +211,7 @@ func (r *natsTrial) round(faults ...string) {
 
 func (r *natsTrial) awaitStreams(what string, holds func(*jetstream.StreamInfo) bool) {
 	js := r.cluster.Connect(r)
+	defer r.logStreamsIfFailed()
 	for n := range natsStreams {
 		await.For(r, what, func() error {
 			time.Sleep(100 * time.Millisecond)

@@ -41,6 +41,9 @@ type keyQueue struct {
 	numbers []uint64 // sequence numbers, ascending
 	due     int64    // when the key's first event is due; Unix nanoseconds
 	missed  int      // the number of side log scans that did not find the first event
+	// seeking is when a scan began to requeue the key's later events in order to reach its first event, or 0. From then on the queue
+	// takes no new events until closedUntil: see task.letsQueueDrain. Both are Unix nanoseconds.
+	seeking, closedUntil int64
 }
 
 // neverDue is the due time of an event that is in flight.
@@ -117,7 +120,7 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	if i == 0 {
 		at.due = 0
 		if !due.IsZero() {
-			at.due = due.UnixNano()
+			at.due, at.seeking = due.UnixNano(), 0
 		}
 		l.expect(at.due)
 	}
@@ -147,12 +150,12 @@ func (l *keyQueues) has(key string) bool {
 	return len(l.keys[maphash.String(l.seed, key)].numbers) > 0
 }
 
-// isDraining reports whether a key has a queue whose first event is due or in flight.
-func (l *keyQueues) isDraining(key string) bool {
+// of returns a key's queue, and whether it has one. The caller must not read the queue's numbers.
+func (l *keyQueues) of(key string) (keyQueue, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	at, ok := l.keys[maphash.String(l.seed, key)]
-	return ok && (at.due == 0 || at.due == neverDue)
+	return at, ok
 }
 
 func (l *keyQueues) expect(due int64) {
@@ -215,13 +218,21 @@ func (l *keyQueues) rankOf(key string, number uint64) keyRank {
 	k := maphash.String(l.seed, key)
 	at := l.keys[k]
 	i, there := slices.BinarySearch(at.numbers, number)
+	now := time.Now().UnixNano()
 	switch {
 	case !there:
 		return rankDone
-	case i > 0 || !l.known.Load() || at.due > time.Now().UnixNano():
+	case i > 0 || !l.known.Load() || at.due > now:
+		if at.due == 0 && at.seeking == 0 {
+			at.seeking = now
+			l.keys[k] = at
+		}
 		return rankBehind
 	}
-	at.due, at.missed = neverDue, 0
+	if at.seeking != 0 { // Stay closed for as long again as the search took. The queue thus opens if calls take longer than searches.
+		at.closedUntil = max(at.closedUntil, now) + now - at.seeking
+	}
+	at.due, at.missed, at.seeking = neverDue, 0, 0
 	l.keys[k] = at
 	return rankFirst
 }

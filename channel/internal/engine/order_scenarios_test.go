@@ -574,3 +574,29 @@ func TestOrder_AKeyWithASteadySenderCatchesUp(t *testing.T) {
 		}
 	})
 }
+
+// Each rewrite of the side log takes minutes here, so new events arrive during it.
+func TestOrder_ABusyKeyCatchesUpOnASlowBackend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const events = 4000
+		o := newOrdered(t, func(c *channel.Config) {
+			c.Window = 16
+			c.Backend = faultbackend.New(c.Backend, func(c faultbackend.Call) (f faultbackend.Fault) {
+				if c.Op == faultbackend.Publish && strings.HasSuffix(c.Log, backend.OrderedSuffix) {
+					f.Delay = 200 * time.Millisecond
+				}
+				return f
+			})
+		})
+		defer o.Stop()
+		o.Step("http://s0", After(20*time.Millisecond, o.Steps["http://s0"]))
+		time.AfterFunc(200*time.Second, o.accept)
+		for i := range events {
+			o.Publish("c0", Keyed(fmt.Sprint(i+1), "bad"))
+			time.Sleep(300 * time.Millisecond)
+		}
+		if n := o.count(); n != events {
+			t.Errorf("the step has taken %d of %d events", n, events)
+		}
+	})
+}

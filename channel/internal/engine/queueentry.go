@@ -34,9 +34,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			sleep.For(r.session, readPause)
 			continue
 		}
-		// If the key's queued events are being delivered right now, wait in memory for them, as long as the window has room. If every new
-		// event joined the queue, it would never empty.
-		if !r.sideLog && (l.isDraining(t.in.rec.Key) && !t.in.holdsUp() || !r.order.isSettled(r.session, l, t.in.rec.Key)) {
+		if !r.sideLog && (t.letsQueueDrain(l) || !r.order.isSettled(r.session, l, t.in.rec.Key)) {
 			r.order.end()
 			sleep.For(r.session, keyPoll)
 			pauses--
@@ -63,6 +61,20 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		sleep.For(r.session, StuckPause(pauses, sideLogRetryInterval))
 		r.countStuck(t, false)
 	}
+}
+
+// letsQueueDrain reports whether a new event should wait in memory until its key's queue is empty. If every new event joined the
+// queue, it would never empty.
+func (t *task) letsQueueDrain(l *keyQueues) bool {
+	queue, exists := l.of(t.in.rec.Key)
+	if !exists || queue.due != 0 && queue.due != neverDue {
+		return false // the wait for a retry can be long
+	}
+	// If reading the side log is the bottleneck, and not the step, wait even if that fills the window. An event that is stored among
+	// requeued events costs another scan, and the scans of a busy key would grow without end.
+	side := t.r.order.side.Load()
+	unread := queue.due == 0 && side != nil && side.inFlight.Load() == 0
+	return unread || queue.seeking != 0 || time.Now().UnixNano() < queue.closedUntil || !t.in.holdsUp()
 }
 
 // queueEntry is the component of a task that manages the event's entry in its key's queue.

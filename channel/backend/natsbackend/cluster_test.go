@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
@@ -151,4 +153,31 @@ func newReplicated(t testing.TB) backendtest.Harness {
 			AckWait: testAckWait, AckFlush: ackFlush, Dedup: true, Patience: 2 * time.Minute, Leaks: brokertest.ProxyRuns(),
 		},
 	}
+}
+
+// The server leaves a consumer without a leader out of its list, and the client library does not report that.
+func TestDeleteIf_DoesNotOverlookAGroupWithoutALeader(t *testing.T) {
+	t.Parallel()
+	cluster := brokertest.StartCluster(t)
+	b := connectTo(t, oneStream(cluster))
+	log := makeLog(t, b, false)
+	stream, subject := subjectOf(t, b, log)
+	// With two replicas, the consumer has no leader while either node is down.
+	c, err := b.js.CreateConsumer(ctxOf(t), stream, jetstream.ConsumerConfig{Durable: "g", Description: "g", FilterSubject: subject, Replicas: 2})
+	noError(t, err)
+	// The library fills the gap in the list by returning a later consumer twice.
+	_, err = b.js.CreateConsumer(ctxOf(t), stream, jetstream.ConsumerConfig{Durable: "later", FilterSubject: "other"})
+	noError(t, err)
+	publish(t, b, log, "waiting")
+	_, port, _ := strings.Cut(c.CachedInfo().Cluster.Leader, "-")
+	cluster[slices.IndexFunc(cluster.Addresses(), func(a string) bool { return strings.HasSuffix(a, ":"+port) })].Stop()
+	await.For(t, "a list without the consumer", func() bool {
+		m, err := b.nc.Request(b.shards[0].api("CONSUMER.LIST"), nil, 6*time.Second)
+		return err == nil && strings.Contains(string(m.Data), `"missing":["g"]`)
+	})
+	_, err = b.DeleteIf(ctxOf(t), log, func(groups []string) (bool, error) {
+		t.Errorf("the deletion was decided by the groups %q", groups)
+		return false, nil
+	})
+	wantError(t, "delete the log", err, backend.ErrUnavailable)
 }

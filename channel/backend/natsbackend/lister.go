@@ -22,22 +22,18 @@ func (b *Backend) Groups(ctx context.Context) (map[string][]string, error) {
 	}
 	groups := make(map[string][]string)
 	for shard := range shards {
-		stream, err := b.js.Stream(ctx, b.names.shardStream(shard))
+		consumers, err := b.shards[shard].allConsumers(ctx, 0)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			continue
 		}
 		if err != nil {
 			return nil, adminError("list groups", err)
 		}
-		list := stream.ListConsumers(ctx)
-		for c := range list.Info() {
+		for _, c := range consumers {
 			// Skip consumers that other programs created.
 			if e, ok := bySubject[c.Config.FilterSubject]; ok && c.Name == consumer(e.Incarnation, c.Config.Description) {
 				groups[e.Name] = append(groups[e.Name], c.Config.Description)
 			}
-		}
-		if err := list.Err(); err != nil {
-			return nil, adminError("list groups", err)
 		}
 	}
 	return groups, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -204,7 +205,7 @@ func (b *Backend) deleteGroups(ctx context.Context, e *entry) error {
 	}
 	stream, err := b.js.Stream(ctx, b.names.shardStream(e.shard))
 	if err == nil {
-		err = b.empty(ctx, stream, e.subject)
+		err = b.empty(ctx, stream, e)
 	}
 	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 		return adminError("remove what a log held", err)
@@ -212,19 +213,14 @@ func (b *Backend) deleteGroups(ctx context.Context, e *entry) error {
 	return nil
 }
 
-// consumersOf returns the consumers of a log's subject.
-func consumersOf(ctx context.Context, stream jetstream.Stream, subject string) (all []*jetstream.ConsumerInfo, _ error) {
-	list := stream.ListConsumers(ctx)
-	for i := range list.Info() {
-		if i.Config.FilterSubject == subject {
-			all = append(all, i)
-		}
-	}
-	return all, list.Err()
+// consumersOf returns the consumers of a log's subject. It fails while any consumer of the stream has no leader.
+func (b *Backend) consumersOf(ctx context.Context, e *entry) ([]*jetstream.ConsumerInfo, error) {
+	all, err := b.shards[e.shard].allConsumers(ctx, 0)
+	return slices.DeleteFunc(all, func(c *jetstream.ConsumerInfo) bool { return c.Config.FilterSubject != e.subject }), err
 }
 
-func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, subject string) error {
-	consumers, err := consumersOf(ctx, stream, subject)
+func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, e *entry) error {
+	consumers, err := b.consumersOf(ctx, e)
 	if err != nil {
 		return err
 	}
@@ -234,7 +230,7 @@ func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, subject st
 		}
 		b.forgetConsumer(c.Name)
 	}
-	return stream.Purge(ctx, jetstream.WithPurgeSubject(subject))
+	return stream.Purge(ctx, jetstream.WithPurgeSubject(e.subject))
 }
 
 // Seal implements backend.Admin. It removes the log's subject from the stream, so that publishes fail.

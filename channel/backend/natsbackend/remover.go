@@ -134,11 +134,7 @@ func (b *Backend) groupsOf(ctx context.Context, e entry) (groups []string, _ err
 	for _, g := range b.late.of(e.Incarnation) {
 		groups = append(groups, g.name)
 	}
-	var consumers []*jetstream.ConsumerInfo
-	stream, err := b.js.Stream(ctx, b.names.shardStream(e.shard))
-	if err == nil {
-		consumers, err = consumersOf(ctx, stream, e.subject)
-	}
+	consumers, err := b.consumersOf(ctx, &e)
 	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, adminError("list groups", err)
 	}

@@ -73,13 +73,14 @@ func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload)
 	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace()}
 	start, received, whole := r.now(), make(chan struct{}), false
 	defer close(received)
-	put := func(from io.ReadCloser) {
-		var err error
+	put := func(from io.ReadCloser, err error) {
 		defer func() { u.finish(p.Owner, err) }()
 		defer end()
 		defer panics.AsError(&err)
 		defer from.Close()
-		err = r.putObject(ctx, storage.stores[storage.current], c.Object, hashed{from, pr})
+		if err == nil {
+			err = r.putObject(ctx, storage.stores[storage.current], c.Object, hashed{from, pr})
+		}
 		u.cancel() // stop reading from the sender if the put failed
 		<-received
 		if pr.close(); err == nil && pr.late() {
@@ -96,21 +97,19 @@ func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload)
 	}
 	if cached == nil {
 		from, _ := u.file.Open() // cannot fail for a new spool file
-		go put(spooled{from, from})
+		go put(spooled{from, from}, nil)
 		if whole = u.file.Fill(untilDone{ctx, pr}) == nil; whole {
 			u.claim = pr.complete(c)
 		}
 		return whole
 	}
-	// Start the put now, so that the store prepares the object while the payload arrives, and not while steps compete for the CPU.
-	data := &awaited{ready: received}
-	go put(io.NopCloser(data))
-	if data.err = pr.drain(); data.err != nil {
+	if err = pr.drain(); err != nil {
+		go put(io.NopCloser(nil), err)
 		return false
 	}
 	u.claim, whole = pr.complete(c), true
 	r.cache.add(&u.claim, cached)
-	data.from = io.MultiReader(bytes.NewReader(cached.data), pr.trailer)
+	go put(io.NopCloser(io.MultiReader(bytes.NewReader(cached.data), pr.trailer)), nil)
 	return true
 }
 
@@ -171,20 +170,6 @@ func (s spooled) Read(p []byte) (int, error) {
 		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	return n, err
-}
-
-// awaited is a reader that blocks until ready is closed. By then its creator has set either a source or an error.
-type awaited struct {
-	ready <-chan struct{}
-	from  io.Reader
-	err   error
-}
-
-func (a *awaited) Read(p []byte) (int, error) {
-	if <-a.ready; a.err != nil {
-		return 0, a.err
-	}
-	return a.from.Read(p)
 }
 
 // hashed is a reader that also offers its data's hash, so that the store need not compute the hash again.

@@ -24,8 +24,9 @@ type BacklogLimits struct {
 	over    atomic.Pointer[map[string]*BacklogError] // channels at their limit, keyed by log; nil if there are none
 	running sync.Mutex                               // held by the running Watch
 
-	mu      sync.Mutex
-	batches map[string]int64 // events of the batches that are being stored, by log
+	mu sync.Mutex
+	// batches counts the events of the batches that are being stored, by log. It is a pointer so that this released type stays comparable.
+	batches *map[string]int64
 }
 
 // backlogPoll is how often the backlog of a channel with a limit is checked.
@@ -82,12 +83,13 @@ func (l *BacklogLimits) addBatch(log string, n int64) (total int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.batches == nil {
-		l.batches = map[string]int64{}
+		l.batches = &map[string]int64{}
 	}
-	if l.batches[log] += n; l.batches[log] == 0 {
-		delete(l.batches, log)
+	batches := *l.batches
+	if batches[log] += n; batches[log] == 0 {
+		delete(batches, log)
 	}
-	return l.batches[log]
+	return batches[log]
 }
 
 // Needed reports whether a channel of the current table has a limit.

@@ -32,22 +32,27 @@ func TestNamespaces_RepliesFromAnotherNamespaceWaitWhileAChannelIsFull(t *testin
 			c[1].MaxBacklog = 5
 			c[1].Subscriptions[0].Policy = egress.Policy{Retry: 1000, Delay: 10 * time.Second, Backoff: egress.Linear}
 			w.Apply(c...)
+			time.Sleep(time.Second / 3) // so that no event moves at the instant at which the backlog is polled
 			const n = 20
 			for i := range n {
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 				time.Sleep(5 * time.Second)
 			}
-			w.Stop() // restart, to show that the waiting answers are stored and not just in memory
-			w.Start()
-			w.Apply(c...)
-			time.Sleep(time.Second)
+			synctest.Wait() // an event that is moving between two logs counts twice
 			if left := w.Backlog("c0", "u0").Unsettled.Records; left != n-5 {
 				t.Errorf("%d events wait in their own namespace, want %d", left, n-5)
 			}
+			w.Stop() // restart, to show that the waiting answers are stored and not just in memory
+			failed := len(w.Called("http://s1"))
 			w.Step("http://s1", Accept)
-			time.Sleep(time.Hour)
+			w.Start()
+			w.Apply(c...)
+			time.Sleep(10 * time.Minute)
 			if left, calls := w.Backlog("c0", "u0"), len(w.Called("http://s0")); left != (channel.Backlog{}) || calls != n {
 				t.Errorf("left are %+v, and the first step was called %d times", left, calls)
+			}
+			if delivered := len(w.Called("http://s1")) - failed; delivered != n {
+				t.Errorf("%d events were delivered, want %d", delivered, n)
 			}
 		})
 	}

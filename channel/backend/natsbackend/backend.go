@@ -212,7 +212,7 @@ func (b *Backend) connect(ctx context.Context) error {
 	if b.catalog, err = openCatalog(ctx, b.names, b.js, &b.config); err != nil {
 		return err
 	}
-	b.catalog.emptied = b.emptied
+	b.catalog.emptied, b.catalog.hasRemains = b.emptied, b.hasRemains
 	if err = b.divide(b.catalog.names.streams); err != nil {
 		return err
 	}

@@ -30,6 +30,7 @@ type catalog struct {
 	supportsTTL atomic.Bool
 	fresh       atomic.Bool // no logs existed when this process started or recreated the catalog
 	watched     watchedLeases
+	hasRemains  func(context.Context, *entry) (bool, error)
 
 	renewing sync.Mutex   // guards the fields "created" and "missing"
 	created  time.Time    // when the catalog's stream was created

@@ -155,9 +155,10 @@ func newReplicated(t testing.TB) backendtest.Harness {
 	}
 }
 
-// The server leaves a consumer without a leader out of its list, and the client library does not report that.
-func TestDeleteIf_DoesNotOverlookAGroupWithoutALeader(t *testing.T) {
-	t.Parallel()
+// withLeaderlessGroup creates a log whose only consumer has no leader. The server leaves such a consumer out of its list, and the client
+// library does not report that.
+func withLeaderlessGroup(t *testing.T, seal bool) (*Backend, string) {
+	t.Helper()
 	cluster := brokertest.StartCluster(t)
 	b := connectTo(t, oneStream(cluster))
 	log := makeLog(t, b, false)
@@ -169,13 +170,35 @@ func TestDeleteIf_DoesNotOverlookAGroupWithoutALeader(t *testing.T) {
 	_, err = b.js.CreateConsumer(ctxOf(t), stream, jetstream.ConsumerConfig{Durable: "later", FilterSubject: "other"})
 	noError(t, err)
 	publish(t, b, log, "waiting")
+	if seal {
+		noError(t, b.Seal(ctxOf(t), log))
+	}
 	_, port, _ := strings.Cut(c.CachedInfo().Cluster.Leader, "-")
 	cluster[slices.IndexFunc(cluster.Addresses(), func(a string) bool { return strings.HasSuffix(a, ":"+port) })].Stop()
 	await.For(t, "a list without the consumer", func() bool {
 		m, err := b.nc.Request(b.shards[0].api("CONSUMER.LIST"), nil, 6*time.Second)
 		return err == nil && strings.Contains(string(m.Data), `"missing":["g"]`)
 	})
-	_, err = b.DeleteIf(ctxOf(t), log, func(groups []string) (bool, error) {
+	return b, log
+}
+
+// A sealed log has no subject, so only its consumers show that a purged catalog must get its entry back.
+func TestCatalog_DoesNotTakeALogWithoutALeaderForDeleted(t *testing.T) {
+	t.Parallel()
+	b, log := withLeaderlessGroup(t, true)
+	e, _ := b.catalog.lastSeen(log)
+	await.For(t, "the stream's leader", func() bool {
+		_, err := b.shards[0].info(ctxOf(t), "")
+		return err == nil
+	})
+	_, err := b.catalog.restore(ctxOf(t), e)
+	wantError(t, "restore the entry", err, backend.ErrUnavailable)
+}
+
+func TestDeleteIf_DoesNotOverlookAGroupWithoutALeader(t *testing.T) {
+	t.Parallel()
+	b, log := withLeaderlessGroup(t, false)
+	_, err := b.DeleteIf(ctxOf(t), log, func(groups []string) (bool, error) {
 		t.Errorf("the deletion was decided by the groups %q", groups)
 		return false, nil
 	})

@@ -111,19 +111,15 @@ func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 }
 
 // hasRemains reports whether the log's subject or any of its consumers still exists in the stream.
-func (c *catalog) hasRemains(ctx context.Context, e *entry) (found bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.limit)
-	defer cancel()
-	stream, err := c.js.Stream(ctx, c.names.shardStream(e.shard))
+func (b *Backend) hasRemains(ctx context.Context, e *entry) (bool, error) {
+	shard := &b.shards[e.shard]
+	stream, err := shard.info(ctx, "")
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return false, nil
 	}
-	if err != nil || slices.Contains(stream.CachedInfo().Config.Subjects, e.subject) {
+	if err != nil || slices.Contains(stream.Config.Subjects, e.subject) {
 		return err == nil, err
 	}
-	list := stream.ListConsumers(ctx)
-	for i := range list.Info() { // drain the channel so that the lister's goroutine exits
-		found = found || i.Config.FilterSubject == e.subject
-	}
-	return found, list.Err()
+	consumers, err := shard.allConsumers(ctx, 0)
+	return slices.ContainsFunc(consumers, func(i *jetstream.ConsumerInfo) bool { return i.Config.FilterSubject == e.subject }), err
 }

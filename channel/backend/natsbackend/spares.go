@@ -58,12 +58,15 @@ func (s *shard) dropUnusedSpares(subjects map[string]bool) {
 	default:
 		return // do not wait: a listing may itself be waiting for a change to this stream
 	}
+	if side.read.IsZero() {
+		return
+	}
 	used := make(map[string]bool)
 	for _, e := range slices.AppendSeq(s.b.catalog.liveIn(s.number), maps.Values(side.all)) {
 		used[e.subject] = true
 	}
 	prefix := s.b.names.logSubject(sparePrefix)
 	maps.DeleteFunc(subjects, func(subject string, _ bool) bool {
-		return !side.read.IsZero() && strings.HasPrefix(subject, prefix) && !used[subject]
+		return strings.HasPrefix(subject, prefix) && !used[subject]
 	})
 }

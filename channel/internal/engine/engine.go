@@ -78,7 +78,7 @@ type Engine struct {
 	Warner   *Warner
 
 	maxRecordBytes  int
-	leaderless      atomic.Bool // the backend cannot name leaders or browse logs, so redrives must bypass the key queues
+	noKeyQueues     atomic.Bool // the backend cannot name leaders or browse logs, so redrives must bypass the key queues
 	checkpointAfter atomic.Int64
 	answerBase      atomic.Pointer[string]
 	producers       sync.Map // step UID to the time of its last NoteProducer call

@@ -145,9 +145,8 @@ func (l *keyQueues) nextAhead() uint64 {
 
 // has reports whether a key has a queue.
 func (l *keyQueues) has(key string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.keys[maphash.String(l.seed, key)].numbers) > 0
+	_, ok := l.of(key)
+	return ok
 }
 
 // of returns a key's queue, and whether it has one. The caller must not read the queue's numbers.

@@ -170,7 +170,7 @@ func (e lettersEngine) Dropped(s *flow.Step, of *event.Event) {
 }
 
 func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record, number uint64) (purpose string) {
-	if !s.Channel.Ordered || s.Channel.Broker || r.Key == "" || e.eng.leaderless.Load() {
+	if !s.Channel.Ordered || s.Channel.Broker || r.Key == "" || e.eng.noKeyQueues.Load() {
 		return sidelog.Redriven
 	}
 	r.Header = append(r.Header, backend.Header{Name: redrivenHeader, Value: "1"},

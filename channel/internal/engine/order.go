@@ -87,7 +87,7 @@ func (o *order) opened(sub backend.Subscription) {
 	if l, ok := sub.(backend.Leader); ok {
 		o.leader.Store(&l)
 	} else if sub != nil {
-		o.main.eng.leaderless.Store(true)
+		o.main.eng.noKeyQueues.Store(true)
 	}
 }
 

@@ -67,7 +67,7 @@ func (o *order) browse(ctx context.Context, after backend.Position, show func(*b
 			return backend.IgnoreNotFound(err)
 		}
 	}
-	o.main.eng.leaderless.Store(true) // redrives must avoid this side log, because the leader would not find their events
+	o.main.eng.noKeyQueues.Store(true) // redrives must avoid this side log, because the leader would not find their events
 	return nil
 }
 

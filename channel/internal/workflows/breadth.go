@@ -6,7 +6,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. Each event carries
@@ -92,4 +95,15 @@ func (c *breadthCounter) forgetOlderHalf(namespace string) {
 	half := (len(uses) + 1) / 2
 	maps.DeleteFunc(c.families, func(f runFamily, n *breadthCount) bool { return f.Namespace == namespace && n.used <= uses[half-1] })
 	c.usage.Add(namespace, -int64(half))
+}
+
+// mayStart guards against workflows that start themselves without end. It counts the given effect, and returns false once the
+// count exceeds MaxBreadth.
+func (w *activation) mayStart(effect *workflow.Effect) bool {
+	depth := engine.MaxReplies - w.Chain().RepliesLeft
+	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
+		return true
+	}
+	family := runFamily{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
+	return w.rt.breadth.mayStart(family, w.key(""), depth)
 }

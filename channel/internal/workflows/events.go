@@ -7,6 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
@@ -76,4 +77,34 @@ func parseEvent(effect *workflow.Effect) (*event.Event, error) {
 		e.Data = effect.File.Data
 	}
 	return e, nil
+}
+
+func messageOf(e *event.Event, data []byte) workflow.Message {
+	attributes := map[string]string{"specversion": e.SpecVersion, "id": e.ID, "source": e.Source, "type": e.Type}
+	if e.DataContentType != "" {
+		attributes["datacontenttype"] = e.DataContentType
+	}
+	for _, a := range e.Attributes {
+		attributes[a.Name] = a.Value
+	}
+	return workflow.Message{ContentType: e.DataContentType, Data: data, Attributes: attributes}
+}
+
+// eventOf builds the event that an effect sends. The event belongs to the same run, but has its own idempotency scope and no caller.
+func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
+	e, err := parseEvent(effect)
+	if err == nil && effect.File != nil {
+		e.Payload, err = w.files().Payload(effect.File, true)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if w.Chain().RepliesLeft <= 1 {
+		return nil, workflow.LimitError("events have started each other %d times: is there a circle?", engine.MaxReplies)
+	}
+	if !w.mayStart(effect) {
+		return nil, workflow.LimitError("runs of this workflow have started each other with more than %d events: does it start itself twice?", MaxBreadth)
+	}
+	e.Continue(w.At().Event)
+	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
 }

@@ -56,6 +56,7 @@ func (m *member) settleInBatch(h *holding) {
 		return
 	}
 	h.acked, m.delayedAcks = true, append(m.delayedAcks, h)
+	m.markForTrim(h)
 	switch n := len(m.delayedAcks); {
 	case n >= min(len(m.held), m.window/delayedAckShare):
 		m.sendDelayedAcks()

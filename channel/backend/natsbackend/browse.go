@@ -73,6 +73,8 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if b.late.has(e.Incarnation, name) {
 		return nil
 	}
+	// Copy the acks before reading the ack floor, because each is forgotten as soon as the floor passes it.
+	acks := b.shards[e.shard].trim.acksOf(name)
 	i, err := b.groupInfo(ctx, &e, name, group)
 	if err != nil {
 		return fmt.Errorf("browse group %s of log %q: %w", group, log, err)
@@ -82,7 +84,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 		settled = max(settled, i.Delivered.Stream)
 	}
 	return b.browse(ctx, &e, b.firstUnacked(&e, i, settled), after, func(d *backend.Delivery) bool {
-		return b.shards[e.shard].trim.hasAcked(name, recordID{d.Offset, d.Stored.UnixNano()}) || show(d)
+		return acks[d.Offset].stored == d.Stored.UnixNano() || show(d)
 	})
 }
 

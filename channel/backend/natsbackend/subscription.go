@@ -295,9 +295,14 @@ func (m *member) settle(h *holding) {
 		m.recentAcks.add(&h.meta)
 		m.b.acks.add(m.consumer, &h.meta)
 		m.b.shards[m.entry.shard].touch()
-		if m.deletions == nil && m.b.config.trims() {
-			m.b.shards[m.entry.shard].trim.acked(m.consumer, &h.meta)
-		}
+		m.markForTrim(h)
+	}
+}
+
+// markForTrim notes that a record is acked, so that it is hidden from browsing and later removed.
+func (m *member) markForTrim(h *holding) {
+	if m.deletions == nil && m.b.config.trims() {
+		m.b.shards[m.entry.shard].trim.acked(m.consumer, &h.meta)
 	}
 }
 

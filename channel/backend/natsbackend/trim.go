@@ -79,10 +79,11 @@ func (t *trimState) acked(consumer string, m *metadata) {
 	}
 }
 
-func (t *trimState) hasAcked(consumer string, r recordID) bool {
+// acksOf returns a copy of the consumer's acks, keyed by sequence.
+func (t *trimState) acksOf(consumer string) map[uint64]localAck {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.acks[consumer][r.sequence].stored == r.stored
+	return maps.Clone(t.acks[consumer])
 }
 
 func (t *trimState) hasAcks() bool {

@@ -24,7 +24,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -41,7 +41,8 @@ build: ## build the programs into bin/
 # Our packages, but for those that need a cluster.
 PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 # Their long tests start our programs, which are built without the race detector: it would watch only the tests.
-# The long tests of the interpreter only compute, in one goroutine. That of sidestep test compares with runs that have real timeouts.
+# The interpreter starts no goroutine: the tests of channel/internal/workflows run it concurrently, under the detector.
+# The long test of sidestep test compares with runs that have real timeouts.
 PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow ./internal/workflow/workflowtest
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
@@ -67,7 +68,7 @@ check-plain:
 check-race: export GORACE = atexit_sleep_ms=0
 check-race:
 	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PLAIN))")
-	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(PLAIN)
+	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(filter-out ./internal/workflow,$(PLAIN))
 
 # Of the modules only the benchmarks have goroutines worth watching: the others start our programs, or compare values.
 check-modules:
@@ -117,7 +118,11 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)
 	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/
 
-lint: ## format, vet, staticcheck, tidy and generated files
+lint: lint-code ## format, vet, staticcheck, tidy and generated files
+	@hack/check-generated
+
+# It writes no file of the checkout, so tests can run beside it.
+lint-code:
 	@bad=$$($(GO) run $(GOFUMPT) -l $$(git ls-files '*.go')); test -z "$$bad" || { echo "not formatted (gofumpt):"; echo "$$bad"; exit 1; }
 	@for m in . $(MODULES); do \
 		echo "lint $$m"; \
@@ -127,7 +132,6 @@ lint: ## format, vet, staticcheck, tidy and generated files
 	$(GO) vet -tags 'gcs azure' ./claimcheck/... ./with/s3
 	$(GO) build -tags nocluster -o /dev/null ./cmd/dispatcher
 	$(GO) build -tags lean -o /dev/null ./cmd/dispatcher
-	@hack/check-generated
 	@hack/check-files
 	@hack/check-api
 

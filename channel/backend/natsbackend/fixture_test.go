@@ -96,8 +96,14 @@ func numbered(prefix string, n int) []string {
 
 func subscribe(t testing.TB, b *Backend, log, group string, o backend.Options) *member {
 	t.Helper()
-	s, err := b.Subscribe(ctxOf(t), log, group, o)
-	if err != nil {
+	var s backend.Subscription
+	try := func() (err error) {
+		s, err = b.Subscribe(ctxOf(t), log, group, o)
+		return err
+	}
+	if b.config.Replicas > 1 { // a node refuses requests during an election
+		await.Through(t, backend.ErrUnavailable, "the subscription", try)
+	} else if err := try(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })

@@ -157,7 +157,7 @@ func TestSkipped_ALeaderThatHasForgottenHeldRecordsIsReplaced(t *testing.T) {
 	c.AwaitReplicas(t)
 	c.Elect(t, c[2])
 	for n, s := range members {
-		await.Within(t, testTimeout, "a leader that knows the records", func() error {
+		await.For(t, "a leader that knows the records", func() error {
 			i, err := b.consumerInfo(ctxOf(t), 0, s.consumer)
 			if err == nil && i.NumAckPending != len(records) {
 				err = fmt.Errorf("%d records are pending, and %q are stored", i.NumAckPending, stored(t, b, logs[n]))

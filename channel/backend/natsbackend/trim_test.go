@@ -17,7 +17,7 @@ import (
 // awaitStored waits until the stream has exactly these records of a log.
 func awaitStored(t *testing.T, b *Backend, log string, want ...string) {
 	t.Helper()
-	await.Within(t, testTimeout, "settled records to be removed", func() error {
+	await.For(t, "settled records to be removed", func() error {
 		if got := stored(t, b, log); !slices.Equal(got, want) {
 			return fmt.Errorf("the stream has %q, want %q", got, want)
 		}
@@ -27,10 +27,13 @@ func awaitStored(t *testing.T, b *Backend, log string, want ...string) {
 
 func stored(t *testing.T, b *Backend, log string) (data []string) {
 	t.Helper()
-	noError(t, b.Browse(ctxOf(t), log, backend.Position{}, func(d *backend.Delivery) bool {
-		data = append(data, string(d.Data))
-		return true
-	}))
+	await.Through(t, backend.ErrUnavailable, "the records", func() error {
+		data = nil
+		return b.Browse(ctxOf(t), log, backend.Position{}, func(d *backend.Delivery) bool {
+			data = append(data, string(d.Data))
+			return true
+		})
+	})
 	return data
 }
 

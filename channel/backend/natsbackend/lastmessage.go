@@ -82,7 +82,7 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	}
 	// A stream with limits retention also keeps acked records. Do not copy a record that all groups have acked.
 	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy {
-		consumers, err := s.allConsumers(ctx, i.State.Consumers)
+		consumers, err := s.listConsumers(ctx, i.State.Consumers)
 		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
 			return err
 		}

@@ -22,7 +22,7 @@ func (b *Backend) Groups(ctx context.Context) (map[string][]string, error) {
 	}
 	groups := make(map[string][]string)
 	for shard := range shards {
-		consumers, err := b.shards[shard].allConsumers(ctx, 0)
+		consumers, err := b.shards[shard].allConsumers(ctx)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
 			continue
 		}

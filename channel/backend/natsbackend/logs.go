@@ -215,7 +215,7 @@ func (b *Backend) deleteGroups(ctx context.Context, e *entry) error {
 
 // consumersOf returns the consumers of a log's subject. It fails while any consumer of the stream has no leader.
 func (b *Backend) consumersOf(ctx context.Context, e *entry) ([]*jetstream.ConsumerInfo, error) {
-	all, err := b.shards[e.shard].allConsumers(ctx, 0)
+	all, err := b.shards[e.shard].allConsumers(ctx)
 	return slices.DeleteFunc(all, func(c *jetstream.ConsumerInfo) bool { return c.Config.FilterSubject != e.subject }), err
 }
 

@@ -120,6 +120,6 @@ func (b *Backend) hasRemains(ctx context.Context, e *entry) (bool, error) {
 	if err != nil || slices.Contains(stream.Config.Subjects, e.subject) {
 		return err == nil, err
 	}
-	consumers, err := shard.allConsumers(ctx, 0)
+	consumers, err := shard.allConsumers(ctx)
 	return slices.ContainsFunc(consumers, func(i *jetstream.ConsumerInfo) bool { return i.Config.FilterSubject == e.subject }), err
 }

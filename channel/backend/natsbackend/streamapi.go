@@ -3,12 +3,14 @@ package natsbackend
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // This file calls the JetStream API directly where the client library would need an extra request or drop part of the response.
@@ -76,8 +78,20 @@ func (s *shard) find(ctx context.Context, question fields) (recordID, error) {
 	return recordID{a.Message.Seq, a.Message.Time.UnixNano()}, err
 }
 
-// allConsumers returns the stream's consumers. It fails if the list may be incomplete, as when it has fewer than atLeast entries.
-func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.ConsumerInfo, error) {
+var errIncompleteList = fmt.Errorf("the list of consumers is incomplete: %w", backend.ErrUnavailable)
+
+// allConsumers returns the stream's consumers. It starts again if a consumer is deleted during the listing.
+func (s *shard) allConsumers(ctx context.Context) ([]*jetstream.ConsumerInfo, error) {
+	for deadline := time.Now().Add(s.b.config.RequestTimeout); ; {
+		all, err := s.listConsumers(ctx, 0)
+		if !errors.Is(err, errIncompleteList) || time.Now().After(deadline) || !sleep.For(ctx, shardPoll) {
+			return all, err
+		}
+	}
+}
+
+// listConsumers lists the stream's consumers once. It fails if the list may be incomplete, as when it has fewer than atLeast entries.
+func (s *shard) listConsumers(ctx context.Context, atLeast int) ([]*jetstream.ConsumerInfo, error) {
 	var all []*jetstream.ConsumerInfo
 	for {
 		var page struct {
@@ -93,7 +107,7 @@ func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.Con
 		case len(page.Missing) > 0:
 			return nil, fmt.Errorf("consumer %s does not answer: %w", page.Missing[0], backend.ErrUnavailable)
 		case page.Total < atLeast || len(page.Consumers) == 0 && len(all) < page.Total:
-			return nil, fmt.Errorf("the list of consumers is incomplete: %w", backend.ErrUnavailable)
+			return nil, errIncompleteList
 		case len(all) >= page.Total:
 			return all, nil
 		}

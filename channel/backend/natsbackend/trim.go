@@ -215,7 +215,7 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	}
 	var consumers []*jetstream.ConsumerInfo
 	if len(stream.State.Subjects) > 0 {
-		if consumers, err = s.allConsumers(ctx, stream.State.Consumers); err != nil {
+		if consumers, err = s.listConsumers(ctx, stream.State.Consumers); err != nil {
 			return err
 		}
 		defer sleep.For(ctx, time.Duration(len(consumers))*listPause)

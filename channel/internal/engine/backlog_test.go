@@ -135,7 +135,7 @@ func TestBacklog_AChannelRefusesEventsAtItsLimit(t *testing.T) {
 			t.Errorf("below the limit: %v", err)
 		}
 		w.Publish("c0", NewEvent("last"))
-		time.Sleep(5 * time.Second)
+		time.Sleep(4 * time.Second) // ends before the first retry is due
 		var full *channel.BacklogError
 		if err := w.Dispatcher.Room(table[0]); !errors.As(err, &full) || full.Events != 5 || full.Limit != 5 || !errors.Is(err, backend.ErrFull) {
 			t.Errorf("at the limit: %v", err)

@@ -268,6 +268,7 @@ func TestChain_ARecordStaysWhileItsDeadLetterSinkFails(t *testing.T) {
 		})...)
 		w.Publish("c0", NewEvent("1"))
 		time.Sleep(time.Hour)
+		synctest.Wait()
 		if n := w.Lag("c0", "u0"); n != 1 {
 			t.Fatalf("%d records left, want the one", n)
 		}

@@ -48,6 +48,7 @@ func TestDeadLetters_WaitUntilTheyCanBeStored(t *testing.T) {
 					w.Publish("c0", NewEvent(fmt.Sprint(i)))
 				}
 				time.Sleep(time.Hour)
+				synctest.Wait()
 				if left := w.Backlog("c0", "u0"); left.Unsettled.Records != n || left.Kept.Records != 0 {
 					t.Errorf("left are %+v, want %d events that wait", left, n)
 				}

@@ -30,7 +30,7 @@ func TestNamespaces_RepliesFromAnotherNamespaceWaitWhileAChannelIsFull(t *testin
 			w.Step("http://s1", Status(503, ""))
 			c := intoOtherNamespace(mode)
 			c[1].MaxBacklog = 5
-			c[1].Subscriptions[0].Policy = egress.Policy{Retry: 1000, Delay: 10 * time.Second, Backoff: egress.Linear}
+			c[1].Subscriptions[0].Policy = egress.Policy{Retry: 1000, Delay: 10 * time.Second, Backoff: egress.Linear, NoJitter: true}
 			w.Apply(c...)
 			time.Sleep(time.Second / 3) // so that no event moves at the instant at which the backlog is polled
 			const n = 20

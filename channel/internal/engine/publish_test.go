@@ -3,6 +3,7 @@ package engine_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
@@ -30,6 +31,7 @@ func TestPublish_AnswersWaitUntilTheNextChannelHasItsGroup(t *testing.T) {
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 			}
 			time.Sleep(time.Hour)
+			synctest.Wait()
 			if left, full := w.Lag("c0", "u0"), w.Dispatcher.Full(); left != n || full != 0 {
 				t.Errorf("%d of %d answers wait, and %d channels count as full", left, n, full)
 			}

@@ -9,6 +9,8 @@ FEW_ROUNDS ?= 2
 MODEL_SEEDS ?= 10000
 # Histories of the engine with faults in simulate.
 ENGINE_SEEDS ?= 10000
+# With 0, simulate gives the fleet on Kafka a tenth of its load.
+FULL_FLEET ?= 1
 
 # Tools are run at a fixed version, from source.
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
@@ -41,9 +43,10 @@ build: ## build the programs into bin/
 # Our packages, but for those that need a cluster.
 PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
 # Their long tests start our programs, which are built without the race detector: it would watch only the tests.
-# The interpreter starts no goroutine: the tests of channel/internal/workflows run it concurrently, under the detector.
 # The long test of sidestep test compares with runs that have real timeouts.
-PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow ./internal/workflow/workflowtest
+RACE_IF_SHORT := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow/workflowtest
+# The other three only compute. The tests of channel/internal/workflows run the interpreter concurrently, under the detector.
+PLAIN := $(RACE_IF_SHORT) ./internal/workflow ./internal/testing/archtest ./config/samples/pictures
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 # With more memory the compiler, the linker and the simulations need less processor time.
@@ -68,7 +71,7 @@ check-plain:
 check-race: export GORACE = atexit_sleep_ms=0
 check-race:
 	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PLAIN))")
-	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(filter-out ./internal/workflow,$(PLAIN))
+	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(RACE_IF_SHORT)
 
 # Of the modules only the benchmarks have goroutines worth watching: the others start our programs, or compare values.
 check-modules:
@@ -112,7 +115,7 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 90m -run FlowsDoWhatTheModelSays ./channel/
 	$(GO) test -vet=off -count=1 -timeout 90m -run ARunTakesOneWayWherever ./channel/internal/workflows/
 	$(GO) test -vet=off -count=1 -timeout 90m -run BetterOfStaying ./colocate/balance/
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 90m -run AFleet ./channel/backend/kafkabackend/
+	SIDESTEP_LONG=$(FULL_FLEET) $(GO) test -vet=off -count=1 -timeout 90m -run AFleet ./channel/backend/kafkabackend/
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)

@@ -12,6 +12,9 @@ import (
 // DaysOfTicks is the skip message of tests that are too slow for -short or -race.
 const DaysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
+// LargeData is the skip message of tests that move too much data for -race.
+const LargeData = "it moves over 100 MB: hack/test-without-race runs it"
+
 // Simulate runs the given function in simulated time, once for each of n seeds. SIDESTEP_SEEDS overrides n, and SIDESTEP_SEED
 // selects a single seed.
 func Simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {

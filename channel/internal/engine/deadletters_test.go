@@ -153,6 +153,9 @@ func sendLarge(w *World, round string, n int) (kept int64) {
 }
 
 func TestDeadLetters_PauseTheirStepWhenTheirSpaceIsFull(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	for name, edit := range map[string]func([]*channel.Channel){
 		"in any order":  nil,
 		"in key order":  func(c []*channel.Channel) { c[0].Ordered = true },
@@ -223,6 +226,9 @@ func TestDeadLetters_PauseTheirStepInAllProcesses(t *testing.T) {
 
 // A step is paused because its dead letter storage is full. Its log must still be able to move to another backend.
 func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		w.Stop()
@@ -268,6 +274,9 @@ func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
 
 // Expired dead letters are deleted, which frees space for new ones.
 func TestDeadLetters_APausedStepResumesWhenTheyExpire(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, func(c []*channel.Channel) { c[0].KeepDeadLetters = 24 * time.Hour })
 		defer w.Stop()

@@ -518,6 +518,9 @@ func TestPayload_ByReferenceTheLinkYieldsThePayload(t *testing.T) {
 
 // A step receives 256 MiB, and answers with a different 256 MiB for the next step. Only a few buffers may be in memory.
 func TestPayload_LargePayloadPassesInConstantMemory(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	const size = 256 << 20
 	w := newWire(t)
 	store := newGenerated(size)

@@ -31,6 +31,9 @@ var calls = sync.Pool{New: func() any { return new(call) }}
 
 func (g *Group) begin(m *member, choice balance.Choice) *call {
 	m.calls++
+	if m.failures > 0 && g.hasHealthyPod() {
+		g.rest(m) // try the pod with this call alone, not with all calls that come before its answer
+	}
 	c := calls.Get().(*call)
 	*c = call{group: g, member: m, pod: m.Pod, choice: choice}
 	return c
@@ -82,7 +85,7 @@ func (g *Group) learn(m *member, h egress.Health) balance.Result {
 		g.redial(m)
 	default:
 		m.failures++
-		if !slices.ContainsFunc(g.listed, func(other *member) bool { return other.failures == 0 && other.reachable() }) {
+		if !g.hasHealthyPod() {
 			break
 		}
 		if g.rest(m); h != egress.Overloaded {
@@ -90,6 +93,10 @@ func (g *Group) learn(m *member, h egress.Health) balance.Result {
 		}
 	}
 	return balance.Abandoned
+}
+
+func (g *Group) hasHealthyPod() bool {
+	return slices.ContainsFunc(g.listed, func(m *member) bool { return m.failures == 0 && m.reachable() })
 }
 
 // rest briefly stops calls to pod m after repeated failures. A pod that fails fast looks idle, so the balancer would send it even more

@@ -154,7 +154,7 @@ func TestView_ChoosesAsTheSettingsSay(t *testing.T) {
 }
 
 func TestView_LeavesOutAPodThatFailsQuicklyUnlessAllDo(t *testing.T) {
-	for status, most := range map[int]int{500: 5, 503: 25} { // 503: nine calls while the pause doubles, and then one a second
+	for status, most := range map[int]int{500: 5, 503: 20} { // 503: ten calls while the pause doubles, and then one a second
 		inWorld(t, 0, "abc", func(w *world) {
 			w.add(w.status, "a", status)
 			w.start(100, 100*time.Millisecond)
@@ -168,6 +168,35 @@ func TestView_LeavesOutAPodThatFailsQuicklyUnlessAllDo(t *testing.T) {
 		w.start(40, 0)
 		if time.Sleep(time.Second); strings.Contains(fmt.Sprint(w.Describe(&w.target)), "failed") {
 			t.Errorf("while all fail: %+v", w.Describe(&w.target))
+		}
+	})
+}
+
+func TestGroup_TriesAFailingPodWithOneCallOfABurst(t *testing.T) {
+	inWorld(t, 0, "ab", func(w *world) {
+		g := w.groups[w.target.Origin()]
+		burst := func() (atA []egress.Replica) {
+			for range 20 {
+				if pod := g.Take("", 0); *pod.Name() == "a" {
+					atA = append(atA, pod)
+				} else {
+					defer pod.End(egress.Healthy)
+				}
+			}
+			return atA
+		}
+		for _, pod := range burst() {
+			pod.End(egress.Overloaded)
+		}
+		time.Sleep(2 * maxRest)
+		trials := burst()
+		if len(trials) != 1 {
+			w.t.Fatalf("after its pause the failing pod got %d calls of 20", len(trials))
+		}
+		trials[0].End(egress.Healthy)
+		time.Sleep(2 * maxRest)
+		if got := len(burst()); got != 10 {
+			w.t.Errorf("once it was healthy the pod got %d calls of 20", got)
 		}
 	})
 }

@@ -271,6 +271,26 @@ func TestLink_ARunThatWorksOutsideItsMailboxIsNotLost(t *testing.T) {
 	})
 }
 
+// A crash interrupts the call that hands out the link. The run then takes another way, without repeating that call.
+func TestLink_OfAnInterruptedCallIsOverOnceItsRunHasMovedOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer func() { w.Stop() }()
+		w.Step("http://late", After(time.Minute, Accept))
+		w.Step("http://end", FreshReply("end"))
+		order := WorkflowChannel(t, "ns", "order", "f: {fork: {compete: true, branches: [a: "+AsksLate+", b: {wait: PT2S}]}}, e: "+CallOf("end"), "late", "end")
+		w.Apply(order)
+		w.Publish("order", InputOf("1", "1"))
+		w.Sleep(time.Second)
+		w.CrashAndStart(order)
+		links := w.Links("http://late")
+		w.WantCalls("http://end", 1)
+		if err := w.Open(links[0]).Err(); len(links) != 1 || !errors.Is(err, channel.ErrLinkOver) {
+			t.Errorf("after %d calls the link says %v", len(links), err)
+		}
+	})
+}
+
 func TestLink_IsRedactedFromItsStepsError(t *testing.T) {
 	const beforeToken = "cannot mail " + LinkBase + channel.LateAnswerPath
 	for name, c := range map[string]struct {

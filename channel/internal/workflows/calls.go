@@ -190,8 +190,7 @@ func (w *activation) finishCall(c *call) {
 	w.hasCalled = true
 	w.ranOnce = w.ranOnce || e.Once && !engine.NotSent(*res)
 	if c.noted {
-		w.links = w.links.With(c.linkKey)
-		w.run.Note(noteLink, []byte(c.linkKey.String()))
+		w.trackLink(c.linkKey)
 	}
 	w.run.EndAttempt(e, !egress.FoundNoPlace(res))
 	if res.RetryAfter > 0 {

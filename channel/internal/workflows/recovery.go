@@ -73,6 +73,7 @@ func (w *activation) recover() engine.Outcome {
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()
+		w.trackInterruptedLinks(r.Step.Effects)
 		w.recordRecovery(r.Step)
 		return engine.Outcome{}
 	}

@@ -183,6 +183,26 @@ func (w *activation) readSignal(ctx context.Context, p *join.Piece, memory *memo
 	return data, file, err
 }
 
+// trackLink records a link of the run, so that it is closed once the run no longer waits on it.
+func (w *activation) trackLink(key join.Key) {
+	w.links = w.links.With(key)
+	w.run.Note(noteLink, []byte(key.String()))
+}
+
+// trackInterruptedLinks tracks the links of calls that a crash has interrupted. The run may never repeat such a call, for example
+// if another branch wins, and its link would then stay open.
+func (w *activation) trackInterruptedLinks(effects []*workflow.Effect) {
+	for _, e := range effects {
+		if e.AnswersWithin == 0 || w.rt.Claims == nil {
+			continue
+		}
+		key := w.linkKey(e)
+		if wait, err := w.rt.Links.Wait(w.Context(), key); wait != nil || err != nil { // otherwise the call had not begun
+			w.trackLink(key)
+		}
+	}
+}
+
 // dropEndedLinks removes from w.links the late-answer URLs that the run no longer waits on (e.g. after a timeout), and returns
 // their keys.
 func (w *activation) dropEndedLinks(step workflow.Step) (ended join.Keys) {

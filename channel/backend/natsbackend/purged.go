@@ -112,14 +112,13 @@ func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 
 // hasRemains reports whether the log's subject or any of its consumers still exists in the stream.
 func (b *Backend) hasRemains(ctx context.Context, e *entry) (bool, error) {
-	shard := &b.shards[e.shard]
-	stream, err := shard.info(ctx, "")
+	stream, err := b.shards[e.shard].info(ctx, "")
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return false, nil
 	}
 	if err != nil || slices.Contains(stream.Config.Subjects, e.subject) {
 		return err == nil, err
 	}
-	consumers, err := shard.allConsumers(ctx)
-	return slices.ContainsFunc(consumers, func(i *jetstream.ConsumerInfo) bool { return i.Config.FilterSubject == e.subject }), err
+	consumers, err := b.consumersOf(ctx, e)
+	return len(consumers) > 0, err
 }

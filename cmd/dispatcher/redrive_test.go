@@ -34,7 +34,7 @@ func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 	i := install(t, sequenceYAML("Always", "retry: 0", step), "")
 	sent := send(t, i.start(t), 0, events, 32)
 	api := &adminapi.Client{URL: "http://" + i.admin}
-	await.For(t, "all events to be dead letters", func() bool {
+	await.Within(t, time.Duration(scaled(3, 30))*time.Minute, "all events to be dead letters", func() bool {
 		steps, err := api.Flows(t.Context(), adminapi.Choice{})
 		return sent.done() && err == nil && len(steps) == 1 && steps[0].Lag == 0 && steps[0].DeadLetters >= int64(events)
 	})

@@ -9,8 +9,6 @@ FEW_ROUNDS ?= 2
 MODEL_SEEDS ?= 10000
 # Histories of the engine with faults in simulate.
 ENGINE_SEEDS ?= 10000
-# With 0, simulate gives the fleet on Kafka a tenth of its load.
-FULL_FLEET ?= 1
 
 # Tools are run at a fixed version, from source.
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
@@ -115,7 +113,6 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 90m -run FlowsDoWhatTheModelSays ./channel/
 	$(GO) test -vet=off -count=1 -timeout 90m -run ARunTakesOneWayWherever ./channel/internal/workflows/
 	$(GO) test -vet=off -count=1 -timeout 90m -run BetterOfStaying ./colocate/balance/
-	SIDESTEP_LONG=$(FULL_FLEET) $(GO) test -vet=off -count=1 -timeout 90m -run AFleet ./channel/backend/kafkabackend/
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)

@@ -8,7 +8,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
-	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // workflowStories are the workflow scenarios of TestStories_MatchTheirTranscripts.
@@ -120,11 +119,6 @@ func (s *story) workflow(tasks string) []*channel.Channel {
 	c := WorkflowChannel(t, "ns", "c0", tasks, "a", "b")
 	step := c.Subscriptions[0]
 	step.Policy, step.Workflow.Targets["inner"] = egress.Policy{Retry: 2, Delay: 5 * time.Second}, flow.Destination{Channel: "ns/inner"}
-	p, err := workflow.Compile(step.Workflow.Definition)
-	Check(err)
-	for _, f := range p.Filters {
-		step.Workflow.Listens = append(step.Workflow.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
-	}
 	return append(Broker(t, channel.Always, [2]string{"reader", "news"}), c, WorkflowChannel(t, "ns", "inner", CallsA, "a"))
 }
 

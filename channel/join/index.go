@@ -142,7 +142,7 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 // isDueAtOnce reports whether a waiting key is ready now, regardless of its deadline.
 func (x *index) isDueAtOnce(k Key) bool { return x.waits(k) && x.at(x.first(k)).due == 0 }
 
-func sizeOf(r *backend.Record) uint32 { return uint32(min(int64(r.Size()), math.MaxUint32)) }
+func sizeOf(r *backend.Record) uint32 { return uint32(min(int64(r.Size()), math.MaxInt32)) }
 
 // insert returns the node for a part, creating it unless the part is already waiting.
 func (x *index) insert(p *Part, size uint32, now time.Time) handle {
@@ -163,7 +163,11 @@ func (x *index) insertNew(p *Part, size uint32, now time.Time) handle {
 	if due.Before(now) {
 		due = now.Add(min(grace, p.Deadline.Sub(p.Since)))
 	}
-	h := x.add(node{id: p.ID, key: p.Key, size: size, due: x.tickAfter(due), limited: p.IsLimited()})
+	n := node{id: p.ID, key: p.Key, size: packedSize(size), deadline: x.tickAfter(due)}
+	if p.IsLimited() {
+		n.size |= limitedBit
+	}
+	h := x.add(n)
 	x.link(h)
 	x.share.count(x.used, len(x.order))
 	return h
@@ -174,6 +178,7 @@ func (x *index) link(h handle) {
 	n := x.at(h)
 	first := n
 	if other := x.first(n.key); other == 0 {
+		n.due = n.deadline
 		x.addKey(h)
 		heap.Push(&x.dues, h)
 	} else {
@@ -182,7 +187,7 @@ func (x *index) link(h handle) {
 		for last.next != 0 {
 			last = x.at(last.next)
 		}
-		last.next, first.due = h, min(first.due, n.due)
+		last.next, first.due = h, min(first.due, n.deadline)
 	}
 	if x.reason(n.key) != TimedOut {
 		first.due = 0
@@ -232,7 +237,7 @@ type leasedPart struct {
 func (x *index) snapshot(k Key) *Claim {
 	c := &Claim{Key: k, Reason: x.reason(k)}
 	for h, n := range x.partsOf(k) {
-		c.parts = append(c.parts, leasedPart{n.id, n.size, n.position, x.cached[h]})
+		c.parts = append(c.parts, leasedPart{n.id, n.size.bytes(), n.position, x.cached[h]})
 	}
 	return c
 }
@@ -282,9 +287,13 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 		}
 	}
 	defer x.forget(now)
-	if !slices.ContainsFunc(ids, func(id ID) bool { return x.find(k, id) != 0 }) {
-		return
+	if slices.ContainsFunc(ids, func(id ID) bool { return x.find(k, id) != 0 }) {
+		x.relink(k, ids)
 	}
+}
+
+// relink removes some parts of key k, ends its lease, and works out from the other parts when the key is due.
+func (x *index) relink(k Key, without []ID) {
 	next := x.first(k)
 	if at := x.at(next).at; at != leased {
 		heap.Remove(&x.dues, int(at))
@@ -294,7 +303,7 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	delete(x.byHand, k)
 	for next != 0 {
 		h, n := next, x.at(next)
-		if next, n.next = n.next, 0; slices.Contains(ids, n.id) {
+		if next, n.next = n.next, 0; slices.Contains(without, n.id) {
 			delete(x.cached, h)
 			x.stopListening(h)
 			x.remove(h)

@@ -199,6 +199,23 @@ func TestPartsThatHaveGoneOnStayGoneInAnyOrderOfTheJournal(t *testing.T) {
 	}
 }
 
+// A move to another backend puts the journal's newest records before those that it copies.
+func TestJournal_APartKeepsItsDeadlineBeforeTheRecordsOfAnEarlierWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, now, mailbox := newFixture(t), time.Now(), join.KeyOf("mailbox")
+		signal := join.PartFor(mailbox, join.LetterRole, join.KeyOf("paid"), "/", "1", now, now.Add(time.Hour))
+		run := join.RunPart(mailbox, "0", "run", "", now, now.Add(time.Minute))
+		for _, p := range []join.Part{signal, run} {
+			f.check(f.Append(t.Context(), &backend.Record{Header: []backend.Header{p.Header()}}))
+		}
+		f.check(f.Withdraw(t.Context(), []join.Part{run}, nil))
+		f.open()
+		if keys, due := f.Waiting(); keys != 1 || due.Sub(signal.Deadline).Abs() > time.Second {
+			t.Errorf("%d keys wait for %v, want one for an hour", keys, due.Sub(now))
+		}
+	})
+}
+
 func TestAKeyTakesOnlySoManyParts(t *testing.T) {
 	f := newFixture(t)
 	for i := range join.MaxPartsPerKey + 1 {

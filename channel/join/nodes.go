@@ -14,12 +14,20 @@ type node struct {
 	// position is the offset of the part's newest record plus 1, or 0 if no record has been read yet.
 	position uint64
 	key      Key
-	size     uint32 // record size in bytes
+	size     packedSize
 	next     handle
+	deadline tick
 	due      tick  // first node only: the key's earliest deadline, or 0 if it is ready now
 	at       int32 // first node only: index in the heap of deadlines, or -1 while the key is leased
-	limited  bool  // see Part.IsLimited
 }
+
+// packedSize is the size of a part's record, with Part.IsLimited in the top bit. A separate field would add 8 bytes to each node.
+type packedSize uint32
+
+const limitedBit packedSize = 1 << 31
+
+func (s packedSize) bytes() uint32   { return uint32(s &^ limitedBit) }
+func (s packedSize) isLimited() bool { return s&limitedBit != 0 }
 
 const (
 	leased     = -1
@@ -55,7 +63,7 @@ func (s *nodes) add(n node) handle {
 			s.chunks = append(s.chunks, new([chunkNodes]node))
 		}
 	}
-	if *s.at(h) = n; n.limited {
+	if *s.at(h) = n; n.size.isLimited() {
 		s.limited++
 	}
 	if s.used++; n.id.Slot() == 0 {
@@ -66,7 +74,7 @@ func (s *nodes) add(n node) handle {
 
 // remove frees an unlinked node. Once no node is in use, it also releases the memory that was allocated during a peak.
 func (s *nodes) remove(h handle) {
-	if s.at(h).limited {
+	if s.at(h).size.isLimited() {
 		s.limited--
 	}
 	if s.at(h).next, s.free = s.free, h; s.at(h).id.Slot() == 0 {
@@ -141,7 +149,7 @@ func (d *dues) Swap(i, j int) {
 func (d *dues) Push(v any) {
 	h, _ := v.(handle)
 	d.at(h).at = int32(len(d.heap))
-	if d.heap = append(d.heap, h); d.at(h).limited {
+	if d.heap = append(d.heap, h); d.at(h).size.isLimited() {
 		d.limitedKeys++
 	}
 }
@@ -149,7 +157,7 @@ func (d *dues) Push(v any) {
 func (d *dues) Pop() any {
 	last := len(d.heap) - 1
 	n := d.at(d.heap[last])
-	if n.at = leased; n.limited {
+	if n.at = leased; n.size.isLimited() {
 		d.limitedKeys--
 	}
 	if d.heap = d.heap[:last]; last == 0 && cap(d.heap) > chunkNodes {

@@ -1,9 +1,7 @@
 package join
 
 import (
-	"context"
 	"slices"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
@@ -62,31 +60,3 @@ func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunR
 
 // IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }
-
-// Withdraw permanently removes some of one key's parts ("gone"). The key's other parts ("staying") keep waiting until their deadlines. Any
-// lease on the key ends.
-func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
-	var ids []ID
-	if gone[0].ID.once() {
-		ids = append(ids, closed)
-	}
-	for i := range gone {
-		ids = append(ids, gone[i].ID)
-	}
-	k := gone[0].Key
-	if err := j.append(ctx, markerOf(k, ids)); err != nil {
-		return err
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for i := range staying {
-		// A key's first node stores the due time of the whole key, which may come from a part that is now gone. Reset it to the node's own
-		// deadline.
-		if h := j.x.find(k, staying[i].ID); h != 0 && h == j.x.first(k) && j.x.find(k, gone[0].ID) != 0 {
-			j.x.at(h).due = j.x.tickAfter(staying[i].Deadline)
-		}
-	}
-	j.x.end(k, ids, false, time.Now())
-	j.wakeIfDue(k)
-	return nil
-}

@@ -37,8 +37,13 @@ var CrashedWorkflows = map[string]struct {
 	"retries":      {"a: " + Asks("quick") + ", b: " + Asks("flaky"), 2},
 	"late answers": {"f: {fork: {branches: [a: {do: [a: " + AsksLate + ", b: " + Asks("slow") + "]}, b: " + AsksLate + "]}}, c: " + AsksLate, 4},
 	"a limit":      {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2]'}, do: [a: " + Asks("quick", "metadata: {sidestep.dev/limit: {name: a, max-in-flight: 1}}") + "]}", 2},
+	"events":       {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2,3]'}, do: [" + pingPong + "]}", 0},
 	"inner":        {"a: " + Asks("inner"), 2},
 }
+
+// pingPong emits an event, and listens for it.
+const pingPong = "ping: {emit: {event: {with: {type: ping, subject: a}}}}, " +
+	"pong: {listen: {to: {one: {with: {type: ping}, correlate: {id: {from: .subject, expect: a}}}}}}"
 
 var AsksLate = Asks("late", "metadata: {sidestep.dev/answers-within: 1h}")
 
@@ -140,6 +145,9 @@ func NewCrashTrial(t *testing.T, tasks string) *crashTrial {
 	step := c.Subscriptions[0]
 	step.Policy, step.Workflow.Targets["inner"] = egress.Policy{Retry: 9, Delay: 600 * time.Millisecond}, flow.Destination{Channel: "ns/inner"}
 	o.Table = []*channel.Channel{c, WorkflowChannel(t, "ns", "inner", "a: "+Asks("quick")+", b: "+Asks("slow"), "quick", "slow")}
+	if step.Workflow.Listens != nil {
+		o.Table = append(o.Table, Broker(t, channel.Always)...)
+	}
 	return o
 }
 

@@ -41,6 +41,9 @@ func WorkflowChannel(t *testing.T, namespace, name, tasks string, steps ...strin
 		t.Fatal(err)
 	}
 	w := &flow.Workflow{Definition: p.Text, Broker: "ns/b", Targets: map[string]flow.Destination{name: {Channel: namespace + "/" + name}}}
+	for _, f := range p.Filters {
+		w.Listens = append(w.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
+	}
 	for _, step := range steps {
 		w.Targets[step] = flow.Destination{Target: egress.Target{URL: "http://" + step}}
 	}

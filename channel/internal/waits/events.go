@@ -103,12 +103,11 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 // forwardEvents sends the given waiting events to the runs that listen for them. If no run listens, it removes the expired events.
 func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
-	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
 	mailboxes := c.term.Listeners(c.Key)
 	if len(mailboxes) == 0 {
-		return t.expireEvents(s, events)
+		return t.expireSignals(s, whole)
 	}
-	events = slices.DeleteFunc(events, c.term.WasDelivered)
+	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing || c.term.WasDelivered(p) })
 	if t.sendSignals(s, c.term, mailboxes, events) != nil || c.term.NoteDelivered(t.Context(), events) != nil {
 		t.releaseParts(c.charged) // free the memory, since the retry may be a long way off
 		return engine.Outcome{Verdict: engine.BackendAway}
@@ -171,27 +170,33 @@ func (t joinTask) awaitEarlierSignals() {
 	}
 }
 
-// expireEvents removes the events whose deadline passed before any run listened for them. The other events keep waiting.
-func (t joinTask) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
+// expireSignals handles answers and events for which no run waits. It removes those whose deadline has passed. The others keep waiting,
+// because their run may only be busy, or on its way to the journal.
+func (t joinTask) expireSignals(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part
 	var overdue []join.Piece
-	for _, p := range events {
-		if p.Deadline.After(time.Now()) {
+	for _, p := range whole.Pieces {
+		switch {
+		case p.Outcome == join.Missing:
+		case p.Deadline.After(time.Now()):
 			staying = append(staying, p.Part)
-		} else {
+		default:
 			gone, overdue = append(gone, p.Part), append(overdue, p)
 		}
 	}
 	switch {
 	case t.keepOverdue(s, overdue) != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
-	case c.Reason != join.TimedOut || len(gone) == 0 || len(staying) == 0:
+	case len(staying) == 0,
+		c.Reason != join.TimedOut && c.Reason != join.Complete: // an operator has ended the wait, or the join is full
+		return engine.EndAs(flow.Completed)
+	case len(gone) == 0:
+		c.term.Keep(c.Claim, staying)
 	case c.term.Withdraw(t.Context(), gone, staying) != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
-	default:
-		t.lease().Release()
 	}
+	c.Release()
 	return engine.EndAs(flow.Completed)
 }
 

@@ -95,10 +95,7 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 		}
 	}
 	if run == nil {
-		if t.keepOverdue(s, whole.Pieces) != nil {
-			return engine.Outcome{Verdict: engine.BackendAway}
-		}
-		return engine.EndAs(flow.Completed) // no run waits here any more, so drop the answers and events
+		return t.expireSignals(s, whole)
 	}
 	e := run.Event.With(event.Attribute{Name: WakesAttribute, Value: strconv.Itoa(WakesOf(run.Event) + 1)})
 	c.id, c.dueSince, t.Chain().Started = e.ID, dueSince(c.Reason, run, whole), time.Now()

@@ -1,6 +1,7 @@
 package workflows_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,10 +11,11 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
-	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -34,11 +36,6 @@ func listeningTest(t *testing.T, name, tasks string, test func(*listeningWorld))
 		synctest.Test(t, func(t *testing.T) {
 			c := WorkflowChannel(t, "ns", "w", tasks, "flaky", "end")
 			c.KeepDeadLetters = 2 * time.Hour
-			of := c.Subscriptions[0].Workflow
-			p, _ := workflow.Compile(of.Definition)
-			for _, f := range p.Filters {
-				of.Listens = append(of.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
-			}
 			w := &listeningWorld{PayloadWorld: NewPayloadWorld(t), channels: append(Broker(t, channel.Always), c)}
 			defer func() { w.Stop() }()
 			w.Step("http://end", Accept)
@@ -113,6 +110,35 @@ func TestListen_AnUnconsumedEventMayBeSentAgain(t *testing.T) {
 		w.wantHeard()
 		w.order("b", "paid", "7")
 		w.wantHeard("paid")
+	})
+}
+
+func TestListen_AnEventIsKeptUntilItsOwnDeadline(t *testing.T) {
+	listeningTest(t, "its listener has left", "a: "+hearOrder, func(w *listeningWorld) {
+		w.order("b", "paid", "7")
+		w.Crash()
+		// The process has ended after a run had listened briefly, and before the event was forwarded.
+		ctx, b, log := w.World.T.Context(), w.Store.Connect(), backend.SideLog("ns/w", "ns-w", sidelog.JoinJournal)
+		j, err := join.Open(ctx, join.Config{Backend: b, Log: log, Append: func(ctx context.Context, r *backend.Record) error { return b.Publish(ctx, log, r) }})
+		Check(err)
+		run := join.RunPart(join.KeyOf("mailbox"), "0", "gone", join.Keys("").With(j.Soonest(1)[0]), time.Now(), time.Now())
+		Check(j.Append(ctx, &backend.Record{Header: []backend.Header{run.Header()}}))
+		Check(j.Withdraw(ctx, []join.Part{run}, nil))
+		w.restartAfter(0)
+		w.order("w", "run", "7")
+		w.wantHeard("paid")
+	})
+	// Both events reach the mailbox during the call. The run listens again between their deadlines, which are an hour later.
+	tasks := "a: {fork: {compete: true, branches: [b: " + hearOrder + ", c: {do: [z: {wait: PT2S}, d: " + CallOf("flaky") + "]}]}}, z: {wait: PT59M53S}, b: " + hearOrder
+	listeningTest(t, "another in its mailbox has expired", tasks, func(w *listeningWorld) {
+		w.Step("http://flaky", func(r *egress.Request) egress.Result {
+			w.order("b", "first", "7")
+			w.order("b", "second", "7")
+			return Accept(r)
+		})
+		w.order("w", "run", "7")
+		time.Sleep(time.Hour)
+		w.wantHeard("second")
 	})
 }
 

@@ -199,7 +199,7 @@ func TestPartsThatHaveGoneOnStayGoneInAnyOrderOfTheJournal(t *testing.T) {
 	}
 }
 
-// A move to another backend puts the journal's newest records before those that it copies.
+// While a journal moves to another backend, new records can be stored there before the older records have been copied.
 func TestJournal_APartKeepsItsDeadlineBeforeTheRecordsOfAnEarlierWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, now, mailbox := newFixture(t), time.Now(), join.KeyOf("mailbox")

@@ -38,7 +38,8 @@ func (j *Journal) Keep(c *Claim, parts []Part) {
 	}
 }
 
-// setDeadlines takes the deadlines of parts that were read from the journal. A part that was stored twice may have a later one there.
+// setDeadlines updates the index from parts that were read from the journal. If a part was stored twice, its second record may have a
+// later deadline.
 func (x *index) setDeadlines(parts []Part) {
 	for i := range parts {
 		if h := x.find(parts[i].Key, parts[i].ID); h != 0 {

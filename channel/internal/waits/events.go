@@ -170,8 +170,8 @@ func (t joinTask) awaitEarlierSignals() {
 	}
 }
 
-// expireSignals handles answers and events for which no run waits. It removes those whose deadline has passed. The others keep waiting,
-// because their run may only be busy, or on its way to the journal.
+// expireSignals removes the expired signals (answers and events) of a key at which no run waits. A signal that has not expired stays,
+// because its run may only be busy, or on its way to the journal.
 func (t joinTask) expireSignals(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part

@@ -49,6 +49,7 @@ type term struct {
 	sub      backend.Subscription
 	leader   backend.Leader
 	number   uint64
+	lapsed   atomic.Bool     // see holds
 	ctx      context.Context // ends with the term
 
 	reached      atomic.Pointer[inboxPosition]
@@ -75,9 +76,13 @@ func (j *term) horizon(now time.Time) time.Time {
 	return now
 }
 
+// holds reports whether this process still leads the join. Once false, it stays false, even if the backend continues the term after
+// a late heartbeat. A task may have left its record unacked meanwhile, and only a new subscription receives that record again.
 func (j *term) holds() bool {
-	term, _ := j.leader.Term()
-	return term == j.number && j.ctx.Err() == nil
+	if term, _ := j.leader.Term(); term != j.number {
+		j.lapsed.Store(true)
+	}
+	return !j.lapsed.Load() && j.ctx.Err() == nil
 }
 
 // terms tracks the joins that this process leads. A term is one period of leading one join.

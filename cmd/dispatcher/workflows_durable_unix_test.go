@@ -83,6 +83,7 @@ type ordeal struct {
 	endLoad   func()
 	// posted lists all runs, accepted or not. asked lists the accepted runs whose callers want the answer. witness.mu guards both.
 	posted, asked []string
+	refusals      []int // the statuses with which links have refused answers; witness.mu guards it
 }
 
 // newOrdeal prepares the processes without starting them.
@@ -93,8 +94,15 @@ func newOrdeal(t *testing.T, durability, config string, processes int) *ordeal {
 	}
 	o.answerLate = func(link string, answer []byte) {
 		to, _ := url.Parse(link)
-		for status := 0; (status == 0 || status >= 500) && sleep.For(o.ctx, rand.N(200*time.Millisecond)); {
+		status := 0
+		// A process that was frozen says 408 on the connections whose deadline has passed meanwhile.
+		for (status == 0 || status == http.StatusRequestTimeout || status >= 500) && sleep.For(o.ctx, rand.N(200*time.Millisecond)) {
 			status = o.post(to.Path, answer, "")
+		}
+		if status/100 == 4 {
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.refusals = append(o.refusals, status)
 		}
 	}
 	var args []string
@@ -280,6 +288,9 @@ func (o *ordeal) report() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.t.Logf("%d runs, %d calls; %d were made again, %d of them by a woken process after its successor", o.ended, len(o.answered)-1, o.repeats, o.stale)
+	if len(o.refusals) > 0 {
+		o.t.Logf("links have refused answers with %v", o.refusals)
+	}
 	if len(o.faults) > 0 {
 		o.t.Errorf("%d faults:\n%s", len(o.faults), strings.Join(o.faults[:min(len(o.faults), 20)], "\n"))
 	}

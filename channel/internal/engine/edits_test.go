@@ -63,7 +63,6 @@ func TestEdits_AWaitingEventKeepsItsRoute(t *testing.T) {
 		{"its step is removed", "abc ac", "ac"},
 		{"its step and all behind it are removed", "abc a", "a"},
 		{"its step is removed with its position", "acb ac", "ac"},
-		{"its step is removed, and others are appended", "acb ac acd", "acd"},
 		{"the first step is removed", "bac ac", "ac"},
 		{"a later step is put in front of it", "abcd acbd", "abcd"},
 		{"a step that it has passed is put behind it", "abc bac", "abc"},
@@ -87,7 +86,10 @@ func TestEdits_AWaitingEventKeepsItsRoute(t *testing.T) {
 				w.Edit(versions[0])
 				w.Publish("c0", NewEvent("1"))
 				time.Sleep(time.Second)
-				w.Edit(versions[1:]...)
+				for _, version := range versions[1:] {
+					w.Edit(version)
+					synctest.Wait()
+				}
 				w.Heal("b")
 				time.Sleep(time.Second)
 				w.Redrive(channel.LetterChoice{SkipRemoved: true}, 0)
@@ -96,6 +98,27 @@ func TestEdits_AWaitingEventKeepsItsRoute(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// A retry does not wait at a position that the flow has lost, so it has left before the second edit. A dead letter is still there.
+func TestEdits_StepsAreAppendedAfterTheLastStepWasRemoved(t *testing.T) {
+	for failure, want := range map[int]string{500: "ac", 400: "acd"} {
+		Bubble(t, fmt.Sprint("after ", failure), func(t *testing.T) {
+			w := NewEditWorld(t, failure)
+			defer w.Stop()
+			w.Edit("acb")
+			w.Publish("c0", NewEvent("1"))
+			for _, version := range []string{"ac", "acd"} {
+				time.Sleep(15 * time.Second) // both edits precede the retry, which is due after a minute
+				w.Edit(version)
+			}
+			time.Sleep(time.Second)
+			w.Redrive(channel.LetterChoice{SkipRemoved: true}, 0)
+			if got := routesOf(w); got != want {
+				t.Errorf("the event has gone %q, want %q", got, want)
+			}
+		})
 	}
 }
 

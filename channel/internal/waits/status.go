@@ -117,7 +117,8 @@ func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) 
 		}
 		one.unread = !used && !s.StoppedHere()
 		one.Unknown = !one.Leads && (used || s.StoppedHere() || unlisted)
-		if s.Join != nil || s.AnswersWithin > 0 || one.Keys > 0 {
+		// List a workflow even if no run waits. In a merged list, only the leader's entry can replace another process's Unknown.
+		if s.Join != nil || s.AnswersWithin > 0 || s.Workflow != nil || one.Keys > 0 {
 			all = append(all, one)
 		}
 	}

@@ -207,3 +207,23 @@ func TestRelease_EndsTheWaitOfAWorkflow(t *testing.T) {
 		})
 	}
 }
+
+func TestJoins_AProcessThatDoesNotLeadAWorkflowSaysThatItsWaitsAreUnknown(t *testing.T) {
+	listeningTest(t, "listen", "a: {listen: {to: {one: {with: {type: x}}}}}", func(w *listeningWorld) {
+		t := w.World.T
+		w.order("w", "1", "7")
+		v := w.Dispatcher.Hold()
+		other := w.Beside(v.Table().Channels)
+		v.Release()
+		defer other.Close(t.Context())
+		w.Sleep(time.Minute)
+		if joins := other.Joins(EveryStep); len(joins) != 1 || !joins[0].Unknown {
+			t.Errorf("the second process lists %+v, want the workflow with unknown waits", joins)
+		}
+		_, err := w.Dispatcher.Joins(EveryStep)[0].End(t.Context(), channel.WaitChoice{ID: "1"}, join.Released)
+		w.Sleep(time.Second)
+		if joins := w.Dispatcher.Joins(EveryStep); err != nil || len(joins) != 1 || !joins[0].Leads || joins[0].Keys != 0 {
+			t.Errorf("the leader lists %+v, want the workflow without waits: %v", joins, err)
+		}
+	})
+}

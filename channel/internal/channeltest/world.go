@@ -231,20 +231,18 @@ func (w EditWorld) Heal(letters string) {
 	}
 }
 
-// Edit applies versions of the flow in order, each given as its steps' letters. Removed channels stay in the table to drain.
-func (w EditWorld) Edit(versions ...string) {
-	for _, letters := range versions {
-		table := Steps(letters, egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear})
-		table[len(table)-1].Subscriptions[0].Reply = ToURL("end")
-		v := w.Dispatcher.Hold()
-		former := v.Table().Channels
-		v.Release()
-		for _, c := range former[min(len(table), len(former)):] {
-			lost := *c
-			lost.Draining, table = true, append(table, &lost)
-		}
-		w.Apply(table...)
+// Edit applies a version of the flow, given as its steps' letters. Removed channels stay in the table to drain.
+func (w EditWorld) Edit(letters string) {
+	table := Steps(letters, egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear})
+	table[len(table)-1].Subscriptions[0].Reply = ToURL("end")
+	v := w.Dispatcher.Hold()
+	former := v.Table().Channels
+	v.Release()
+	for _, c := range former[min(len(table), len(former)):] {
+		lost := *c
+		lost.Draining, table = true, append(table, &lost)
 	}
+	w.Apply(table...)
 }
 
 func Check(err error) {

@@ -219,9 +219,11 @@ type Rester interface {
 type Leader interface {
 	Subscription
 	// Term returns an ID for this consumer's current period as leader, or 0 if it is not the leader. Even an empty log has a leader.
-	// Whenever another consumer may have received records, Term switches to a never-used ID. Term must not wait for the broker. The bool
-	// is false for a wrapper around a subscription that is not a Leader. When a term ends, ack the remaining records or close the
-	// subscription, because unacked records may block the next leader.
+	// Whenever another consumer may have received records, Term switches to a never-used ID. Otherwise the same ID can return after a 0,
+	// as it does after a late heartbeat.
+	//
+	// Term must not wait for the broker. The bool is false for a wrapper around a subscription that is not a Leader. When a term ends,
+	// ack the remaining records or close the subscription, because unacked records may block the next leader.
 	Term() (term uint64, known bool)
 }
 

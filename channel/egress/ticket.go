@@ -10,8 +10,8 @@ import (
 
 // Ticket is a permit for one request under a per-key limit. The implementation enforces the limit; the Client only calls Await.
 type Ticket interface {
-	// Await waits until the per-key limit admits the request, or returns ErrNoPlace if that will not be soon. It then calls acquire() to
-	// wait for the server's limit, passing true if this is the key's only request in flight.
+	// Await waits until the request is within its key's limit, or returns ErrNoPlace if that would take long. Then it calls acquire, which
+	// waits for the server's limit. The argument alone is true if no other request with this key is in flight.
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
@@ -34,9 +34,11 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
 }
 
-// acquire waits for a concurrency slot for r. For a workflow's HTTP call, pass its URL path. For an event, pass the target's rate limit.
+// acquire waits until r may be sent, and reserves a concurrency slot for it. Only a workflow's HTTP calls set path, the URL's path. Only
+// event deliveries set rate, the target's rate limit.
 func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
-	// Bypass the adaptive concurrency limit if the server reports overload itself (Request.Quiet), or has only a per-pod limit.
+	// Two kinds of server do not need our adaptive concurrency limit: those that report overload themselves (Request.Quiet), and those that
+	// have a limit per pod but no overall limit.
 	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, w, path, rate, free)
@@ -66,7 +68,7 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, w route, path stri
 		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // hide q from the limiter, which would record the same wait again
 	}
 	err := t.Await(ctx, func(alone bool) (err error) {
-		// Also wait for the target's rate limit, which is shared with requests that have no Ticket.
+		// The Ticket covers only the per-key limit. The target's overall rate limit applies too, so wait for that.
 		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)

@@ -34,8 +34,8 @@ func (e *Event) DeliverAt() time.Time {
 	return time.Time{}
 }
 
-// schedule validates the requested delivery time. It converts the relative deliverafter to an absolute deliverat now, while the arrival
-// time is known. A deliverat in the past is overwritten, so that a step can request a new delay even if it copies its input's attributes.
+// schedule validates the attributes that delay an event, and converts deliverafter (a duration from now) to deliverat (a time). An event
+// may have both only if deliverat is in the past. That happens when a step copies its input's attributes and asks for a new delay.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
 	if at < 0 && after < 0 {

@@ -21,7 +21,7 @@ func (f *Filter) Plain() (conditions []plain.Condition, ok bool) {
 	return conditions, ok && len(conditions) <= plain.MaxConditions && size <= plain.MaxBytes
 }
 
-// plain appends the conditions that s consists of.
+// plain converts s to simple conditions, and appends them to the slice. ok is false if s cannot be converted.
 func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 	if s.CESQL != "" || len(s.Any) > 0 || s.Patterns {
 		return to, false
@@ -77,7 +77,8 @@ func (x *Index) Alone() []bool {
 	return alone
 }
 
-// rivals counts the Filters that may match an event from the given source. An empty source means any source.
+// rivals counts the Filters that may match an event from the given source. The map says how many Filters require each source. In both
+// arguments, "" means any source.
 func rivals(bySource map[string]int, source string) (n int) {
 	if source != "" {
 		return bySource[source] + bySource[""]

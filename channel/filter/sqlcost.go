@@ -104,7 +104,7 @@ func nesting(tokens []antlr.Token) (deepest int) {
 				around, outer = outer[n], outer[:n]
 			}
 			depth = around
-		// A name does not reset the depth, because the "(" of a function call may follow.
+		// In "NOT f(x)", the parentheses are nested inside the NOT. So keep the depth when passing a name such as f.
 		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE:
 		default:
 			depth = around

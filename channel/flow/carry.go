@@ -62,8 +62,7 @@ func (c *Channel) CarriesData() bool {
 	return false
 }
 
-// CarriedInPods returns the comma-separated attributes that a sidecar must copy from each step's input to its answer. These include the
-// link to the original event's data, if the flow passes that on.
+// CarriedInPods lists the attributes that a sidecar must copy from each step's input to its answer, separated by commas.
 func (c *Channel) CarriedInPods() string {
 	if c.CarriesData() {
 		return c.Carry + "," + OriginAttribute

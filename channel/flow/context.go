@@ -20,11 +20,11 @@ type Context struct {
 	Caller Caller
 	// Origin refers to the stored data of the flow's original event; see Channel.Carry.
 	Origin Origin
-	// Joins tells the join of each enclosing Parallel which branch this event is the result of.
+	// Joins says which branch the event is in, for each enclosing Parallel that merges the answers of its branches.
 	Joins join.Tickets
-	// Takers records which branch the event entered, for each Parallel that it is in. It covers only branches that answer by callback.
+	// Takers names the Parallel branches that received the event and answer by callback. The join labels their answers with these names.
 	Takers join.Takers
-	// Joined keeps a join's output from being joined again if it comes back to the same join. It holds that output event's id.
+	// Joined is set on a join's merged event, to that event's id. If the event comes back to the join, it is not merged a second time.
 	Joined string
 	// Late is set while the event is at a step that answers by callback.
 	Late LateAnswer
@@ -43,8 +43,8 @@ func (c Context) WasChosenAt(s *Step) bool {
 	return c.ChosenAt != "" && strings.Contains(c.ChosenAt+" ", " "+s.UID+" ")
 }
 
-// LateAnswer is what an event needs to continue when its step answers by callback. Key identifies the callback URL. Steps is the flow's
-// version when the step was called. Replies is the number of Broker passes left, which stops loops.
+// LateAnswer is the state that an event keeps while it waits for its step's callback. Key identifies the callback URL. Steps is the flow's
+// version when the step was called. Replies is how many more times the event may go through a Broker, which stops endless loops.
 type LateAnswer struct{ Key, Steps, Replies string }
 
 // Caller identifies a client that wants a flow's answer. The zero value means that there is no such client.
@@ -60,7 +60,8 @@ type Caller struct {
 	Workflow bool
 }
 
-// Origin locates the stored data of a flow's original event: the channel that owns it, and its signed name. The zero value means none.
+// Origin says where the payload store keeps the data of the event that entered the flow. Owner is the channel that owns the payload, and
+// Claim is the payload's signed name. The zero value means that there is no such payload.
 type Origin struct{ Owner, Claim string }
 
 // StatedOrigin returns where the data of the flow's original event is stored. It need not verify the record's context header, because the
@@ -75,9 +76,9 @@ func StatedOrigin(rec *backend.Record) Origin {
 //
 //	sidestep-context: <fields, as in the query of a URL>;<base64 mac>
 //
-// The header decides which caller gets an answer, so it is signed together with the event's id and source. In a request the
-// signature also covers the flow's namespace, because the flow's author can read the header and must not reuse it elsewhere.
-// Unknown fields are ignored. Records store the Run in a separate header.
+// The header decides which client gets an answer, so it is signed together with the event's id and source. A flow's author can read the
+// header of a request. To keep them from using it in another namespace, a request's signature also covers the flow's namespace. Unknown
+// fields are ignored. Records store the Run in a separate header.
 const ContextHeader = "sidestep-context"
 
 // ContextOf returns the Context of an event.
@@ -121,8 +122,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	c.Joined = ""
 	switch c.Run.Round = 0; {
 	case s.exit == "", s.takesPart(c.Joins):
-	// The Parallel's join was added after this event entered, so each branch's answer continues separately. Give each one different
-	// idempotency keys.
+	// The event entered this Parallel before it had a join, so the branches' answers are not merged. They travel on as separate events, and
+	// each needs its own idempotency keys.
 	case s.JoinsAnswer() && !s.IsJoined(got):
 		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
 	default:
@@ -131,8 +132,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	return c.On(answer)
 }
 
-// PassInside copies the run's Context from a step's input to its answer. Use it instead of PassContext while the next step is unknown. It
-// assumes that the answer stays in the flow.
+// PassInside returns a step's answer with the Context of the step's input. Unlike PassContext, it assumes that the answer stays in the
+// flow. Use it after a flow edit, when the old step no longer tells where the answer goes.
 func PassInside(got, answer *event.Event) *event.Event {
 	c := ContextOf(got)
 	c.ChosenAt, c.Joined, c.Run.Round = "", "", 0
@@ -198,7 +199,7 @@ func (c *Context) encode(scope string) string {
 	return values.Encode()
 }
 
-// InRecord says that a context header is being signed for a stored record. To sign one for an HTTP request, pass the namespace instead.
+// InRecord is the scope argument for signing the context header of a stored record. For an HTTP request, the scope is the namespace.
 const InRecord = ""
 
 // signedText returns the text that the signature of a ContextHeader covers.

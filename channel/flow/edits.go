@@ -82,17 +82,17 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from drops the first i steps from the list. Step i then becomes step 0, so its events can be stored in the first step's log.
+// from returns the list without its first i steps.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For is like StepFor, for an event whose Run does not say which flow version it follows.
+// For is like StepFor, but uses only the flow version from the record's steps header (RecordedSteps).
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
-// StepFor returns the step that should now receive an event from s's log, allowing for flow edits. The arguments are the flow versions in
-// the event's record. It returns nil if s is a branch that was added after the event was stored.
+// StepFor returns the step that should receive an event read from s's log. That is s, unless the flow was edited after the event was
+// stored. Pass the record's RecordedSteps and Run.Way. It returns nil if s is a Parallel branch that is newer than the event.
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -114,9 +114,10 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home returns the step whose log should hold an event of s after a flow edit, and the flow versions to store with the event. That is
-// normally the event's own step. If that step was removed and s is now past the end of the Sequence, it is the first step, which always
-// exists.
+// Home decides in which step's log to keep an event of s after a flow edit. It also returns the flow versions to store with the event.
+//
+// An event normally moves to wherever its step is now. If its step was removed, it stays in s's log. If the Sequence has become too short
+// to have that log, the event goes to the log of step 0, which always exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -131,8 +132,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen returns the UIDs of all steps in flows where the predicate selects only some steps. After an edit renumbers such a flow,
-// any of its logs can mix events for selected and unselected steps.
+// PartlyChosen helps to find all events of the steps that the predicate selects. After a flow edit, those events may be in the logs of the
+// flow's other steps. So it returns the UIDs of all steps in each flow that has both selected and unselected steps.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {
@@ -218,6 +219,6 @@ func (s *Step) Removed() bool { return s.row != nil && !s.inFlow() }
 
 func (s *Step) inFlow() bool { return s.inRow }
 
-// Steps returns the flow's current step list, to be stored with each event that enters c. It returns "" if c is not in a flow. It
-// also returns "" for a Sequence's first channel, whose events go to whichever step is first when they are read.
+// Steps returns the current version of c's flow, which is stored with each event that enters c. It returns "" if c is not in a flow. A
+// Sequence's first channel returns "" too: its events need no version, because they go to whichever step is first.
 func (c *Channel) Steps() Steps { return c.steps }

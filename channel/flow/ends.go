@@ -2,7 +2,8 @@ package flow
 
 import "strconv"
 
-// A caller that waits for a flow's answer follows its event for as long as the path does not fan out:
+// A client may wait for a flow's answer. To find that answer, we follow the client's event from step to step until the path ends or fans
+// out:
 //
 //	POST --> [channel] --> step --> [channel] --> last step --> reply
 //	                                                  '--> the caller
@@ -14,14 +15,14 @@ func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether s produces the flow's final answer, which a waiting client receives. That is a Sequence's last step, or a step that
-// replies to a place from which no single answer returns, such as a URL or a Broker. A last step that is itself a Sequence leaves the
-// final answer to that inner Sequence.
+// Last reports whether s produces the flow's final answer, the one that a waiting client receives. A Sequence's last step does, unless it
+// just forwards the event to another Sequence. So does a step that replies to a URL, a Broker or a channel that fans out, because we cannot
+// follow the event any further.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// In a Parallel with a join, the branches produce the final answer, as their merged event. A filter ends the flow only if it
-		// replies to a Broker or another namespace.
+		// The final answer of this Parallel is merged from the answers of its branches, so every branch counts as last. A branch's filter
+		// counts only if it sends the event to a Broker or to another namespace.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false

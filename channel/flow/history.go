@@ -9,7 +9,7 @@ const DefaultHistory = 7 * 24 * time.Hour
 type History struct {
 	// Keep is how long a run's history is kept after the run ends. A negative value disables history.
 	Keep time.Duration `json:",omitempty"`
-	// Data also records inputs, outputs and error details.
+	// Data, if true, adds inputs, outputs and error details to the history.
 	Data bool `json:",omitempty"`
 	// Labels is a comma-separated list of the event attributes by which runs can be searched.
 	Labels string `json:",omitempty"`

@@ -58,7 +58,7 @@ type Route struct {
 	// Start is when the event arrived. Took is how long storing it took.
 	Start time.Time
 	Took  time.Duration
-	// For lists the matching Triggers, as in Hop.For. If it is empty, the event was not stored.
+	// For lists the matching Triggers, as comma-separated "namespace/name". If none matched, the event was not stored.
 	For string
 	// From is the step that produced the event, and FromChannel is that step's channel. Both are nil for an external event.
 	From        *Subscription
@@ -81,7 +81,7 @@ const (
 	ToReply
 	ToDeadLetter
 	ToSpill
-	// FromOutside means that ingress stores an incoming event. Such a Hop has no Subscription, and is reported only for tracing.
+	// FromOutside is the write of an incoming event to its first log. Its Hop has no Subscription, and is reported only for tracing.
 	FromOutside
 )
 
@@ -249,15 +249,15 @@ type End struct {
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
-	// For is set when a dead letter is resent or discarded, and is the step that it was meant for. After a flow edit, that may not be the
-	// Subscription field. It is nil if the step was removed.
+	// For is set only when a dead letter is resent or discarded. It is the step that the event was meant for, or nil if that step was
+	// removed. It can differ from Subscription after a flow edit.
 	For *Subscription
 	// Event is the input of the failed step. It is nil unless the event failed permanently.
 	Event *event.Event
 	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
 	Steps int
 	Took  time.Duration
-	// Risk is how much processing time a crash would have cost, because the results were not stored yet. Again is the number of steps that
+	// Risk is the processing time whose results were only in memory, and would have been lost in a crash. Again is the number of steps that
 	// may have run twice because of an earlier crash.
 	Risk  time.Duration
 	Again int

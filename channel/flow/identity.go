@@ -8,9 +8,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// Identity returns a stable ID for the step, used in idempotency keys. It hashes the step's flow and address (outside a flow, its name),
-// so it survives editing or recreating the flow. Steps that share an address get new IDs when one of them is added or removed. Without
-// that, one could inherit another's ID, and its events would look like duplicates. For an event in flight, use IdentityFor.
+// Identity returns a stable ID for the step, used in idempotency keys. It is a hash of the flow and the step's address, so it survives
+// editing or recreating the flow. Outside a flow, the step's name is hashed instead. For an event in flight, use IdentityFor.
+//
+// A flow may have several steps with the same address. Adding or removing one of them gives them all new IDs. Otherwise a step could
+// inherit the ID of another, and the receiver would take its calls for duplicates.
 func (s *Step) Identity() string { return s.identity }
 
 // Sibling returns the step with the given Identity in the same flow as s, or s if there is none.
@@ -25,12 +27,12 @@ func (s *Step) Sibling(identity string) *Step {
 	return s
 }
 
-// Exit returns an ID for the point at which s's answer leaves its flow, or "" if it stays inside. The ID is hashed into later idempotency
-// keys, so that reaching a step again, by another path or in a loop, gives a new key.
+// Exit returns "" if s's answer stays in its flow, and otherwise an ID for this exit from the flow. The ID is mixed into the event's later
+// idempotency keys. An event that reaches a step twice, by two paths or in a loop, thus has a different key each time.
 func (s *Step) Exit() string { return s.exit }
 
-// IdentityFor keeps an event's idempotency keys stable when a step's address changes. It returns the Identity that s had when the event
-// entered the flow or, for a newer step, when s was added.
+// IdentityFor returns the Identity that s had when an event entered the flow. The event thus keeps its idempotency keys even if s's address
+// has changed since. If s was added after the event entered, the result is s's first Identity.
 func (s *Step) IdentityFor(way Way) string {
 	r := s.row
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
@@ -39,8 +41,8 @@ func (s *Step) IdentityFor(way Way) string {
 	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
 		return identity
 	}
-	// The event's original flow version has dropped out of the history. If the step's address is unchanged, we can still recompute its old
-	// identity.
+	// We no longer remember the flow version that the event started in. But if the step still has the same address, we can compute the
+	// Identity that it had then.
 	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
@@ -57,8 +59,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince takes a step, given by flow version and number, and returns its Identity in an earlier version. For a step that did not
-// exist yet, it returns the Identity that it was added with. "" means unknown.
+// identitySince returns the oldest Identity of a step, looking no further back than the flow version "earlier". The other two arguments
+// identify the step. It returns "" if the Identity is unknown.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -68,7 +70,7 @@ func (r *row) identitySince(earlier, version Steps, number int) string {
 	return ""
 }
 
-// numberIn takes a step's number in one flow version, and returns its number in the given earlier version, or -1 if it had none.
+// numberIn returns the number that a step had in an earlier flow version, or -1. The last two arguments identify the step.
 func (r *row) numberIn(earlier, version Steps, number int) int {
 	return slices.IndexFunc(r.fates(earlier, version), func(f fate) bool { return f.isOne() && f.now[0] == number })
 }

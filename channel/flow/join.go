@@ -18,9 +18,9 @@ type Join struct {
 	Names []string
 }
 
-// addJoins sets Step.Join for all steps that take part in a join. A Parallel's settings come from its first branch, because branches can
-// disagree during an update. So does its reply address. A first branch without a subscriber lacks that address, and the Parallel then gets
-// no join.
+// addJoins sets Step.Join for all steps that take part in a join. A Parallel's branches can disagree during an update, so the join takes
+// its settings and its reply address from branch 0. If branch 0 has no subscriber, it lacks that reply address, and the Parallel gets no
+// join.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -61,7 +61,7 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore reports whether s, rather than the other step, should store a join's waiting events when both are branch 0. A current step
+// hostsBefore breaks the tie when two steps are both branch 0 of a Parallel. It reports whether s should be the Join.Host. A current step
 // wins over a removed one.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
@@ -107,8 +107,8 @@ func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn(
 // JoinsAnswer reports whether s is a branch of a Parallel that merges the answers of its branches.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 
-// takesPart reports whether s's answer to an event must wait to be joined. Only events with a ticket for this join do; the merged event
-// has none.
+// takesPart reports whether s's answer must wait to be merged with the answers of the other branches. It must if the event's Context.Joins
+// lists this Parallel. The merged event no longer lists it.
 func (s *Step) takesPart(tickets join.Tickets) bool {
 	if !s.JoinsAnswer() {
 		return false
@@ -127,8 +127,8 @@ func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether this HTTP request of s takes the event from a filter into its branch, in a Parallel with a join.
-// That hop uses HTTP when an EventPolicy must be checked.
+// EntersBranchOverHTTP reports whether s is a filter in a Parallel with a join, and its HTTP request at this stage of delivery passes the
+// event on to the branch. A filter uses HTTP for that when an EventPolicy must be checked.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

@@ -37,7 +37,7 @@ const (
 	SkipLog Ability = iota
 	// RunInPod: a pod may run the step together with others.
 	RunInPod
-	// TakeFromMemory: the step may get a large event that is not in the payload store.
+	// TakeFromMemory: the step may get a large event straight from memory, without its data going to the payload store first.
 	TakeFromMemory
 	// ReadEarly: the step may start reading an event that is still arriving, and that may be cut off.
 	ReadEarly
@@ -45,7 +45,7 @@ const (
 	AnswerEarly
 	// BeginEarly lets the step receive an incoming event while that event is still being written to the log.
 	BeginEarly
-	// RunUnrecorded lets the step receive the previous step's answer while the original event is still being written to the log.
+	// RunUnrecorded is BeginEarly for later steps: they too may run while the incoming event is still being written to the log.
 	RunUnrecorded
 )
 
@@ -80,9 +80,9 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether an event may go straight to s, skipping s's log. Ordering and other subscribers need the log. So does an
-// at-most-once step, which a redelivery at an earlier step would call again. Joins and callbacks need it too, because their keys come from
-// the stored record.
+// aloneOnLog reports whether an event may go straight to s, without being stored in s's log first. The log is needed to keep events in
+// order, and to serve other subscribers. An at-most-once step needs it, or a redelivery to an earlier step would call s again. Joins and
+// callbacks need it because they derive their keys from the stored record.
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())

@@ -10,8 +10,9 @@ import (
 // LifecycleSources is the prefix of every lifecycle event's source.
 const LifecycleSources = "/sidestep/lifecycle/"
 
-// signatureAttribute proves that a lifecycle event came from Sidestep. Runs started by lifecycle events emit none themselves, so a sender
-// could hide a run by forging one. The signature covers type and data, so it cannot be reused.
+// signatureAttribute proves that a lifecycle event, which announces a run's start or end, came from Sidestep. We do not announce runs that
+// a lifecycle event started. Without the signature, a sender could hide its run by posting a fake lifecycle event. The signature covers the
+// type and data, so it cannot be copied to another event.
 const signatureAttribute = "sidestepsignature"
 
 func lifecycleText(e *event.Event) string {

@@ -41,7 +41,7 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // removed is newest first, so this drops the oldest
 }
 
-// Replacing returns a copy of w that also has the previous version's event filters, if runs may still need them: see KeepListens.
+// Replacing is for a workflow update. It returns a copy of w, plus the former version's event filters that unfinished runs may need.
 func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
 	kept := *w
 	kept.Listens = KeepListens(w.Listens, former.Listens, now)

@@ -19,7 +19,7 @@ type fate struct {
 
 func (f fate) isOne() bool { return len(f.now) == 1 && !f.unclear }
 
-// then returns the fate of the step after a further edit.
+// then applies one more flow edit to f. The argument says, by step number, what that edit did to each step.
 func (f fate) then(edit []fate) (next fate) {
 	for _, n := range f.now {
 		for _, to := range edit[n].now {
@@ -90,8 +90,8 @@ func (s Steps) fatesInParallel(now Steps) []fate {
 	return all
 }
 
-// Find returns the index of s's step n in the given later version of the steps. If the step's address is gone and a new address
-// took its position, that counts as the same step. ok is false if the step was removed.
+// Find returns the number that step n has in a later version of the flow. A step whose address was changed in place counts as the same
+// step. ok is false if the step was removed.
 func (s Steps) Find(n int, now Steps) (number int, ok bool) {
 	if to := s.fatesInParallel(now)[n]; to.isOne() {
 		return to.now[0], true

@@ -2,9 +2,8 @@ package flow
 
 import "slices"
 
-// FollowPauses keeps steps paused when their flow changes from the former table to the next. The result says, for each
-// subscription of a live Sequence or Parallel in the next table, whether to pause it. The callback reports whether a subscription
-// was paused in the former table.
+// FollowPauses decides which steps are paused after flows were edited. The callback reports whether a subscription was paused in the former
+// table. The result says the same for the next table, and covers the Sequences and Parallels that have not been deleted.
 //
 //	paused   edit                     paused then
 //	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address

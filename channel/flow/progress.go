@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// An event that waits for a step is stored in the step's own log or in a side log. An internal header records the attempts so
+// An event that waits for a retry is stored in its step's log, or in a separate log for waiting events. A header records the attempts so
 // far, so that whoever reads the record continues from there instead of starting over:
 //
 //	sidestep-tried: 1;<subscription UID>;<attempts>;<not before, unix ms>;
@@ -46,13 +46,13 @@ const (
 // Progress is the delivery state of an event at one subscription.
 type Progress struct {
 	Tried Tried
-	// Leg is ToStep, ToReply or ToDeadLetter.
+	// Leg is where the event is being sent: ToStep, ToReply or ToDeadLetter.
 	Leg Leg
-	// Pauses counts the backoff pauses spent waiting for a dead letter sink or a store.
+	// Pauses counts how often the event has backed off because a dead letter sink or a store was unavailable.
 	Pauses int
 }
 
-// Tried describes the attempts to deliver an event on one Leg.
+// Tried describes the attempts to send an event to one destination: its step, the reply address or the dead letter sink.
 type Tried struct {
 	egress.Tried
 	// UncountedSince is the time of the first attempt that did not count against the retry limit, usually because the target was
@@ -65,7 +65,7 @@ type Tried struct {
 // None reports whether there was no attempt yet.
 func (t *Tried) None() bool { return t.Attempts == 0 && t.UncountedSince.IsZero() }
 
-// Header encodes and signs e's progress at the subscription uid.
+// Header returns a signed record header that stores p, the retry state of event e at the subscription with this UID.
 func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header {
 	t := &p.Tried
 	var text string
@@ -98,8 +98,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress returns the retry state that r holds for event e at the subscription with this UID, or nil. If only the reply is left to send,
-// any UID is accepted. Just one subscription reads such a record, so a new UID only means that the flow was recreated.
+// Progress reads the retry state of event e from its record. It returns nil if there is none, or if the state belongs to a subscription
+// with another UID. The UID is not checked if the step has answered and only the reply is left to send. That kind of record has just one
+// reader, so a different UID only means that the flow was recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {
@@ -135,7 +136,7 @@ func (s *Signer) parse(value string, e *event.Event, uid string) (*Progress, err
 	return p, p.parseMore(f[triedFields1-1:])
 }
 
-// parseTried reads the fields that both versions have.
+// parseTried parses the fields that versions 1 and 2 of the sidestep-tried header have in common.
 func parseTried(f []string) (*Progress, error) {
 	n, err := numbers(f[2:6])
 	if err != nil {

@@ -5,8 +5,8 @@ import "slices"
 // This file decides which steps receive a replayed event. Events are kept for replay under their step's number at delivery time, and after
 // a flow edit that number may belong to another step.
 
-// First returns the first step of s's flow, or nil. When a flow is shortened, that step takes over the events that the removed positions
-// kept for replay.
+// First returns the first step of s's flow, or nil. Delivered events are kept for replay by step number. When a flow gets shorter, its
+// first step takes over the events kept under the numbers that no longer exist.
 func (s *Step) First() *Step {
 	if s.row == nil {
 		return nil
@@ -14,17 +14,18 @@ func (s *Step) First() *Step {
 	return s.row.steps[0]
 }
 
-// LostPosition returns a placeholder step for a position that vanished when the flow was shortened. Events kept for replay may still refer
-// to that position. Call Replayed on the placeholder to find where they go now.
+// LostPosition returns a placeholder for a step number that s's flow no longer has, because the flow got shorter. Events may still be kept
+// for replay under that number. Call Replayed on the placeholder to find the step that gets them now.
 func (s *Step) LostPosition(number int) *Step {
 	part := s.Part
 	part.Number = number
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed decides where to replay an event that s once received, given the flow versions stored with the event. It returns the step (or
-// nil), plus fallback steps that get the event only if the run has no other event for them. Pass entered=true to replay from the flow's
-// start: only the event that entered the flow is then sent, to the current first steps.
+// Replayed returns the step that should get the replay of an event that s once received, or nil. Pass the record's RecordedSteps and
+// Run.Way. The steps in the second result should get the event too, but only if its run has no other event to replay to them.
+//
+// Set entered to replay runs from the start. Only the event that entered the flow is then replayed, to the steps that are now first.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
 	r := s.row
 	switch {
@@ -35,8 +36,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		// The flow was edited during this run, so an event stored at step 0 may not be the event that entered the flow. Replay it only if
-		// the run has no better candidate.
+		// The flow was edited during this run. Although step 0 received this event, it may be another step's answer and not the flow's
+		// input. Use it only as a fallback.
 		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]
 		}
@@ -48,9 +49,9 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the Parallel's branches that may have no events of their own to replay from the given flow version. They were
-// added later, or lost their position when the Parallel was shortened. They get the first branch's events instead, since all branches have
-// the same input.
+// withoutRecords is for replaying the events of an older version of a Parallel. It returns the branches that may have no copy of those
+// events: branches added since, and branches whose old number vanished when the Parallel got shorter. All branches get the same input, so
+// these can use the copies of branch 0.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

@@ -20,7 +20,7 @@ type Return struct {
 	// Scope saves the outer flow's Run.Scope, the basis of its idempotency keys. Call is a unique ID of this call to the nested flow.
 	// Older releases store neither.
 	Scope, Call string
-	// Way is Run.Way before the call. Older releases do not store it.
+	// Way saves which version of the outer flow the event follows (Run.Way). Older releases do not store it.
 	Way Way
 	// Carried saves the event attributes that the outer flow passes from step to step, because the inner flow might drop them.
 	Carried []event.Attribute
@@ -32,7 +32,7 @@ type Returns string
 // MaxReturns limits the nesting depth of flows, which also stops a flow that calls itself.
 const MaxReturns = 8
 
-// Depth returns how many Returns there are.
+// Depth returns the size of the stack, which is the number of nested flow calls that the event is in.
 func (all Returns) Depth() int { return len(strings.Fields(string(all))) }
 
 // Push returns the stack with r added as the innermost Return.
@@ -78,8 +78,8 @@ func (c Context) Return() (Return, Context) {
 	return to, c
 }
 
-// StepOf finds the outer flow's step to return to when a nested flow ends, or nil if that flow or branch was removed. Pass the results to
-// Step.StepFor, which allows for edits made since the call.
+// StepOf returns the step that called a nested flow, and a version of that step's flow. The flow may have been edited since the call, so
+// use both to call Step.StepFor. The step is nil if its flow or branch was removed.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
@@ -129,7 +129,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 			}
 		}
 	}
-	// Include nested flows that only earlier versions of the outer flow called, because events may still be in them.
+	// An edit may have removed the call to a nested flow while events are still inside that flow. Include its steps too.
 	for _, c := range v.byName {
 		if len(called) > 0 && called[StepsAt(c.log)] {
 			follow(c)

@@ -89,8 +89,8 @@ func (m *members) add(c *Channel, s *Subscription) {
 	}
 }
 
-// fill sets up the row from the subscriptions that are not draining. A deleted Sequence keeps its last version, so that its
-// remaining events can still find their steps.
+// fill sets the flow's current version from its subscriptions, leaving out the removed ones that are still draining. If a whole Sequence
+// was deleted, it keeps its last version, so that its remaining events can still find their steps.
 func (r *row) fill(m *members) {
 	r.parallel = m.all[len(m.all)-1].Part.Parallel
 	subs := m.live
@@ -102,8 +102,8 @@ func (r *row) fill(m *members) {
 		r.steps = make([]*Step, r.sums.Len())
 		return
 	case len(subs) == 0 && isComplete(m.all):
-		// This Sequence was deleted, and earlier edits may have left extra steps at its end. Its real last step is the first one that
-		// sends to the flow's reply address.
+		// The Sequence was deleted, so all its steps are draining. The list may end with steps that an earlier edit had already removed.
+		// Cut those off: the real last step is the first that sends to the flow's reply address.
 		reply := m.all[len(m.all)-1].Reply
 		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
 	}
@@ -124,8 +124,8 @@ func repliesOf(subs []*Subscription) (all Steps) {
 	return all
 }
 
-// fillWithFilters lists a Parallel's filters in r. Steps are tracked across edits by address, but most filters have none. So each filter
-// also uses its branch's address.
+// fillWithFilters is like fill, for the filters of a Parallel. We recognize a step after an edit by its address, but most filters have no
+// address. So a filter is identified by its own address plus that of its branch's subscriber.
 func (r *row) fillWithFilters(m, branches *members) {
 	var addresses []string
 	for n, s := range m.live {
@@ -168,8 +168,8 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether all of m's subscriptions match the steps of the given version. It ignores draining subscriptions
-// beyond that version's last step.
+// isPartOf reports whether each of m's subscriptions has the address that the given flow version has at the same step number. Steps may be
+// missing from m. Extra steps at the end are allowed only if they are draining.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {
@@ -181,7 +181,7 @@ func isPartOf(m *members, version Steps) bool {
 
 func (s *Subscription) rowKey() rowKey { return rowKey{s.Namespace, s.Part.Flow, s.Part.Filter} }
 
-// has reports whether s, a subscription of c, is one of the row's steps.
+// has reports whether s, a subscription of channel c, is a step in the flow's current version.
 func (r *row) has(c *Channel, s *Subscription) bool {
 	switch n := s.Part.Number; {
 	case r == nil || n >= len(r.steps):
@@ -201,8 +201,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter records the flow's current version in c, so that events entering c can be tagged with it. If another View shares c, it returns an
-// updated copy instead.
+// enter sets the flow version that is stored with each event that enters c, and returns the channel to use. If an older View also uses c,
+// it leaves c alone and changes a copy.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

@@ -19,26 +19,27 @@ import (
 type Run struct {
 	// Source and ID come from the event that started the run. They are the name by which users search for it.
 	Source, ID string
-	// Entry uniquely identifies the run, even among runs with the same Source and ID. Late-answer links are derived from it.
+	// Entry is the run's internal ID. It is unique even among runs with the same Source and ID. Callback URLs are derived from it.
 	Entry string
 	// Scope is the basis of the run's idempotency keys. It hashes the original event, so reposting that event gives the same keys. It also
 	// hashes the flows passed through, so reaching a step by another path gives a different key.
 	Scope string
 	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
-	// LastWait is the key of the event's most recent join or callback wait. It goes into the next wait's key, so that a second visit to a
-	// step (after a flow edit) is not taken for a duplicate. It does not affect idempotency keys.
+	// LastWait is the key under which the event last waited for a join or a callback. A flow edit can bring the event to the same step
+	// twice. WaitKey mixes in LastWait, so that the second wait does not look like a duplicate. Idempotency keys do not depend on it.
 	LastWait string
 	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
 	// Redrives counts how often an operator resent the event from the dead letters. Each resend allows an at-most-once call to run again.
 	// The idempotency keys stay the same.
 	Redrives int
-	// UnsignedLifecycle is set if the original event had the source of a lifecycle event, but not our signature.
+	// UnsignedLifecycle is set if the original event claimed to be one of Sidestep's lifecycle events, but lacked our signature.
 	UnsignedLifecycle bool
 	// SenderReplay marks a run that only looks like a replay, because the event's sender set the replay attribute itself.
 	SenderReplay bool
-	// SenderAnswer is set if the sender put the "answer" attribute on the original event. Only an approval may set it.
+	// SenderAnswer is set if the original event already had the "answer" attribute. That attribute carries the decision of an approval
+	// step, so a value from the sender must not be trusted.
 	SenderAnswer bool
 }
 
@@ -66,8 +67,7 @@ func (r Run) On(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Within returns r with new idempotency keys, derived from the old Scope and the given strings. It also resets the callback round and the
-// flow version.
+// Within returns r with the given strings hashed into its Scope, so that later calls get new idempotency keys. It resets Round and Way.
 func (r Run) Within(texts ...string) Run {
 	r.Scope, r.Round, r.Way = scope.Within(r.Scope, texts...), 0, Way{}
 	return r
@@ -79,8 +79,7 @@ func (r Run) NextRound() Run {
 	return r
 }
 
-// WaitKey returns the key under which the run next waits for a join or a callback. The argument must tell that wait apart from the run's
-// others.
+// WaitKey returns the key that identifies the run's next wait for a join or a callback. Pass a different text for each wait of a run.
 func (r Run) WaitKey(text string) join.Key {
 	if r.LastWait == "" {
 		return join.KeyOf(r.Entry, text)
@@ -88,7 +87,7 @@ func (r Run) WaitKey(text string) join.Key {
 	return join.KeyOf(r.Entry, text, r.LastWait)
 }
 
-// AfterWait returns the run for an event that has completed the wait with the given key.
+// AfterWait returns r with LastWait set. Call it when the wait for a join or a callback has ended.
 func (r Run) AfterWait(key join.Key) Run {
 	r.LastWait = key.String()
 	return r
@@ -118,8 +117,8 @@ func (r Run) After(s *Step) Run {
 //
 //	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>[;<redrives>]]]]
 //
-// The header is unsigned, so that it survives the loss of the signing key. That is safe because links have their own signatures.
-// Older releases drop the header, so a run gets a new identity whenever such a release stores the run's event.
+// The header is not signed, so it stays usable if the signing key is lost. That is safe, because the callback URLs derived from it are
+// signed. Older releases drop the header when they store an event, and the event then counts as a new run.
 const runHeader = "sidestep-run"
 
 func (r Run) encode() string {
@@ -225,7 +224,7 @@ func RecordedRun(rec *backend.Delivery) Run {
 	return r
 }
 
-// EntryAt derives a Run.Entry from a record's position in its log, for a run that has no Entry yet.
+// EntryAt derives a run ID (Run.Entry) from a record's partition and offset. It is for records that were stored without one.
 func EntryAt(rec *backend.Delivery) string {
 	return scope.Of(string(rec.Incarnation), strconv.Itoa(int(rec.Partition)), strconv.FormatUint(rec.Offset, 10))
 }

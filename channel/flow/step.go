@@ -52,9 +52,10 @@ func (s *Step) ReplyOwner() string {
 // StoppedHere reports whether this process delivers nothing to the step.
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
-// Full returns why the step was paused automatically (repeated internal errors, or full dead letter storage), or nil. A removed step
-// ignores full storage, because it has little time to drain. So does a step that sends its dead letters to a sink. A Broker does not count
-// as such a sink, because no Trigger may match.
+// Full returns why the step was paused automatically, or nil. The cause is repeated internal errors, or full dead letter storage.
+//
+// Full storage does not pause a removed step, which has little time to drain. Nor does it pause a step with its own dead letter sink,
+// unless that sink is a Broker: a dead letter might match none of the Broker's Triggers.
 func (s *Step) Full() error {
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
@@ -62,9 +63,9 @@ func (s *Step) Full() error {
 	return s.full
 }
 
-// MayPassTo returns the next step if s's answer may go straight to it, without being stored in the given channel. If not, it returns nil.
-// A pod that hosts both steps may always use this shortcut; the bool says whether the dispatcher may too. The engine makes further checks
-// at run time.
+// MayPassTo checks whether s's answer may go straight to the next step, without being stored in the channel between them. It returns that
+// step if so, and otherwise nil. If call is false, only a pod that hosts both steps may take this shortcut. If call is true, the dispatcher
+// may take it too. The engine makes further checks at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
 		return nil, false
@@ -92,10 +93,10 @@ func (s *Step) NextInPod() *Subscription {
 // subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers are the Triggers whose steps a sidecar may call next without going through the Broker, each at most once and in any order.
-	// Only a one-step chain that replies to a Broker has any.
+	// Followers is set only if the chain is a single step that replies to a Broker. It lists the Triggers to which a sidecar may pass
+	// answers directly, bypassing the Broker. The sidecar may call them in any order, but each at most once.
 	Followers []Follower
-	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
+	// Memo is a cache for the code that runs chains in pods, which keeps its plan for this Chain here.
 	Memo atomic.Value
 
 	steps     []*Step          // steps[i] is the Step for the subscription Steps[i]
@@ -145,8 +146,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran returns the steps that a pod ran, in order. A pod that routed among Triggers reports which ones it ran; pass that list. An empty
-// list means the chain's own steps.
+// Ran returns the steps that a pod ran, in order. These are normally the chain's own steps, and the argument is empty. If the pod's sidecar
+// routed the event to Triggers itself (see Followers), pass the list of subscriptions that it reported.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

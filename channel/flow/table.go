@@ -49,8 +49,8 @@ const (
 // After Dispatcher.Apply the caller must not change it, nor anything that it points to.
 type Table struct {
 	Channels []*Channel
-	// Held lists removed channels and subscriptions whose events await an operator's decision. The Dispatcher does not deliver
-	// these events, but can find and cancel their runs. The objects must not also be in the Channels of another Table.
+	// Held lists removed channels and subscriptions that still have events. An operator must decide what happens to these events. Until
+	// then they are not delivered, but their runs can be found and cancelled. Do not share these objects with another Table's Channels.
 	Held []*Channel `json:"-"`
 }
 
@@ -83,7 +83,7 @@ type Channel struct {
 	Durability Durability `json:",omitempty"`
 	// KeepsInput is set on the channel of a workflow that does not parse its input, and so accepts arbitrary data.
 	KeepsInput bool `json:",omitempty"`
-	// History is read from a flow's entry channel, and applies to the whole flow.
+	// History configures how the runs of the whole flow are recorded. Only the value on the flow's first channel counts.
 	History History `json:",omitzero"`
 	// Webhook is set on the channel of a workflow that accepts only signed requests.
 	Webhook *Webhook `json:",omitempty"`
@@ -92,8 +92,8 @@ type Channel struct {
 	// Join is set on all channels of a Parallel whose branches are joined, and on the channel of a Trigger that joins several
 	// event types by key.
 	Join *join.Spec `json:",omitempty"`
-	// Partitions is the number of log partitions; 0 means one. Processes can read them in parallel even if the log is Ordered.
-	// The number must include all partitions that the channel ever had; see backend.Partition.
+	// Partitions is the number of log partitions (see backend.Partition); 0 means one. Processes can read them in parallel even if the log
+	// is Ordered. It must be at least the highest number of partitions that the channel has ever had.
 	Partitions int `json:",omitempty"`
 	// Replicas and Retention are passed to backend.Log.
 	Replicas  int           `json:",omitempty"`
@@ -108,8 +108,8 @@ type Channel struct {
 	Refuses string `json:",omitempty"`
 	// Moved says that other processes have moved the log to a backend that this process does not read.
 	Moved bool `json:"-"`
-	// Shared stops payloads from being deleted right after delivery, leaving them to the periodic sweep. Set it while the log may have
-	// consumer groups that are not in Subscriptions, as they may still need the payloads. That means from before such a group is created,
+	// Shared says that the log may have consumer groups that are not listed in Subscriptions. They may still need an event's payload, so
+	// payloads are deleted by the periodic sweep instead of right after delivery. Set it before creating an unlisted group, and keep it set
 	// until the groups of removed Subscriptions are deleted.
 	Shared bool
 	// Broker marks the channel of a Broker. Its events are routed to the channels that name it in their Trigger field. A Broker's
@@ -147,8 +147,8 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that the step's name is only a guess, taken from a Service with the same host and port. Displays then show the
-	// subscriber's address instead.
+	// SharesHost means that the name in Step is only a guess: it is the name of a Service with the subscriber's host and port. Users are
+	// then shown the subscriber's address instead.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target
@@ -204,7 +204,7 @@ func (s *Subscription) Limited() bool {
 // is so if the step is unrepeatable, has a Shadow that needs copies of its events, or may answer by callback.
 func (s *Subscription) Apart() bool { return s.Unrepeatable || s.Shadow != nil || s.AnswersWithin > 0 }
 
-// PassesOn reports whether the subscription has no step: its events go to Reply as they are.
+// PassesOn reports whether the subscription calls nothing, and just forwards its events to Reply.
 func (s *Subscription) PassesOn() bool { return s.kind() == PassesOn }
 
 // StoppedHere reports whether this process delivers nothing to the subscription.

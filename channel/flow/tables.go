@@ -22,8 +22,8 @@ type Tables struct {
 	old   []*View // replaced Views that may still be held, oldest first
 }
 
-// Holders is the reference count of a View or one of its steps. A Hold that races with Replace may briefly increment the old
-// View's count, but never uses that View.
+// Holders is the reference count of a View or one of its steps. The count of a replaced View can briefly go up, if Tables.Hold races with
+// Tables.Replace. That is harmless: Hold notices, and takes the new View instead.
 type Holders struct{ n atomic.Int64 }
 
 // Release decrements the reference count.
@@ -53,8 +53,8 @@ func (t *Tables) Hold() *View {
 	}
 }
 
-// HoldStep returns the current View and the step with the given UID, and marks them as in use until Holders.Release. If there is
-// no such step, the whole View is marked as in use, for all channels.
+// HoldStep returns the current View and the step with the given UID. It takes a reference on the step, which the caller must release with
+// Holders.Release. If there is no such step, it takes a reference on the whole View instead.
 func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	for {
 		v := t.current.Load()
@@ -68,8 +68,8 @@ func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	}
 }
 
-// count takes a reference on v or one of its steps, by incrementing h. If v was replaced meanwhile, it may already count as unused. The
-// increment is then undone, and the result is false.
+// count increments h, the reference count of v or of one of its steps. If v is no longer the current View, it undoes that and returns
+// false, because v may already have been reported as unused.
 func (t *Tables) count(h *Holders, v *View) bool {
 	h.n.Add(1)
 	if t.current.Load() == v {
@@ -99,8 +99,8 @@ func (t *Tables) Observed() uint64 {
 	return t.current.Load().epoch
 }
 
-// ObservedOf is like Observed, but per channel ("namespace/name"). An old table counts only for the channels that its remaining users can
-// reach.
+// ObservedOf returns, for each given channel ("namespace/name"), the epoch of the oldest table that is still in use for it. An old table
+// counts only if some operation that still uses it could reach that channel.
 func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,7 +113,7 @@ func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 		}
 		all := v.holders.n.Load() > 0
 		for _, log := range logs {
-			// Work that can reach a Broker can also reach its Triggers' channels. Check the current table too, for Triggers added after v.
+			// An event sent to a Broker may end up in the channel of any of its Triggers, even of one that only the current table has.
 			reached := all || r.logs[log] || r.logs[v.brokerOf(log)] || r.logs[current.brokerOf(log)]
 			if _, older := epochs[log]; reached && !older {
 				epochs[log] = v.epoch
@@ -136,7 +136,7 @@ func (v *View) brokerOf(log string) string {
 	return ""
 }
 
-// reach collects the channels that deliveries in flight may still use while they work from an old table.
+// reach is the set of logs, steps and Brokers that the deliveries still using an old table could send events to.
 type reach struct {
 	logs    map[string]bool
 	steps   map[*Step]bool

@@ -34,8 +34,8 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied is called once table t is in effect. It forgets the flow versions up to those in t, and flows that t lacks. A deleted flow that
-// is still draining keeps its versions, because it may be recreated.
+// Applied drops the versions that are no longer needed once table t is in effect: each flow's version in t, and all older ones. It also
+// forgets flows that are not in t. A deleted flow that is still draining keeps its versions, because it may be recreated.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
 	for key, versions := range u.upTo(t) {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// ErrOtherKey is the reason for dead-lettering an event whose Context is Unverified.
+// ErrOtherKey is the reason for dead-lettering an event whose context header was not signed with any of our keys.
 var ErrOtherKey = errors.New("its place in the flow was signed with another key: bring that key back (--key, or the Secret " +
 	"sidestep-signing) and redrive it. Without the key, a redrive goes on outside of any join or outer flow")
 
@@ -18,12 +18,12 @@ var ErrOtherKey = errors.New("its place in the flow was signed with another key:
 // without it. So it is stored unchanged, and works again if the key is restored.
 type Unverified struct{ header, id, source string }
 
-// signedForHeader names the event (id and source) that an unverified context header was signed for, if that is not the record's event.
-// This happens in a join, where the merged event inherits the first input's context.
+// signedForHeader holds the id and source of the event that a context header was signed for. It is needed when a join's merged event
+// inherits an Unverified header from its first input. The signature can then only be checked against that input's id and source.
 const signedForHeader = "sidestep-context-for"
 
-// neededFields are the Context fields that an event needs for routing. An unverifiable Context without any of them is dropped, even though
-// a waiting client then gets no answer.
+// neededFields are the context header's fields without which an event cannot be routed. If the signature check fails, a header with any of
+// them is kept as Unverified. Any other header is dropped, even if that leaves a waiting client without its answer.
 var neededFields = []string{"joins", "returns", "origin", "replies"}
 
 // RecordedContext reads the Context from r, whose decoded event is e. An error explains why the Context was dropped.

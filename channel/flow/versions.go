@@ -101,13 +101,14 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir returns a branch that can forward a removed branch's answer, because it has the same reply address, or nil. The bool is false if
-// the removed branch had no reply address, so that its answer can be dropped. The arguments are the flow versions stored with the event.
+// Heir is for an answer from a Parallel branch that has since been removed. It returns a branch with the same reply address, which can
+// forward the answer, or nil. If the removed branch had no reply address, wanted is false and the answer can be dropped. Pass the record's
+// RecordedSteps and Run.Way.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
 	at := lastIndex(all, order)
-	// We no longer know the removed branch's reply address. The answer can be forwarded only if that branch is s itself, still draining.
+	// The version history lacks the removed branch's reply address. But if s is that branch, still draining, s knows the address.
 	if at < 0 || i >= all[at].Replies.Len() {
 		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
 			return s, true
@@ -167,7 +168,7 @@ func (v *View) GoneSince(former *View) (all []*Step) {
 	return all
 }
 
-// Recall adds older versions of s's flow, which another process has seen, to this View's history of the flow.
+// Recall fills gaps in this View's version history of s's flow, using the list of versions that another process has seen.
 func (v *View) Recall(s *Step, seen []Version) {
 	r, now := v.rows[s.rowKey()], time.Now()
 	if r == nil {
@@ -185,7 +186,7 @@ func (v *View) Recall(s *Step, seen []Version) {
 			return
 		}
 	}
-	// Merge the two histories: use the other process's list for as far as it covers ours, and then append our remaining versions.
+	// Merge the two histories. For example, their [v1 v2 v3] and our [v2 v3 v4] give [v1 v2 v3 v4].
 	for n := len(own); n > 0; n-- {
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
 			r.setVersions(slices.Concat(upTo, own[n:]))

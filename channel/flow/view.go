@@ -61,7 +61,8 @@ func newView(epoch uint64, t *Table, full map[string]error, former rows) (*View,
 	v.addJoins()
 	for _, s := range v.steps {
 		if inner := v.ByLog(s.Calls); s.Kind == CallsFlow && (inner == nil || inner.NoAnswers || !inner.Answers() && inner.Refuses == "") {
-			// The inner flow cannot return an answer, so forward the event to it and end the outer flow here.
+			// This step calls a flow that cannot return an answer. Make the step just forward its events to that flow, which ends the
+			// calling flow here.
 			handsOver := *s.Subscription
 			handsOver.Calls, handsOver.Reply = "", &Destination{Channel: s.Calls}
 			s.Subscription, s.Kind = &handsOver, handsOver.kind()

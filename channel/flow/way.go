@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// An event in a Sequence records which version of the flow it follows. In that version, the event has passed all steps before its
-// current step, and still has to visit the rest. After an edit, the event switches to the new version if the order of its steps
-// is the same there. Otherwise the event keeps the old order, and finds each step under its new number. Calls repeated after a
-// crash thus happen in the same order, with the same data for each idempotency key.
+// A Sequence can be edited while events are halfway through it, so each event records the flow version that it follows. That version says
+// which steps the event has passed, and which remain. If an edit keeps these steps in order, the event switches to the new version. If the
+// edit reorders them, the event still visits them in the old order. Calls that are repeated after a crash thus happen in the same order,
+// with the same data for each idempotency key.
 //
 //	has passed   edit                     goes on to
 //	a            [a b c] --> [a x b c]    x b c    switches to the new version
@@ -32,8 +32,7 @@ type Way struct {
 	Branch string
 }
 
-// Leaving is called when a flow edit moves an event from s to another step. In a Parallel, the result remembers the original branch
-// number.
+// Leaving returns the Way for an event that a flow edit moves out of s's log. In a Parallel, it saves the original branch number.
 func (w Way) Leaving(s *Step) Way {
 	if s.Part.Parallel && w.Branch == "" {
 		w.Branch = strconv.Itoa(s.Part.Number)
@@ -41,7 +40,7 @@ func (w Way) Leaving(s *Step) Way {
 	return w
 }
 
-// Order returns the version whose order the event follows.
+// Order returns the flow version that determines in which order the event visits the steps.
 func (w Way) Order() Steps { return cmp.Or(w.Follows, w.Began) }
 
 func (w Way) following(order Steps) Way {
@@ -78,7 +77,7 @@ func parseWay(text string) Way {
 // WayOf returns the flow version that e follows.
 func WayOf(e *event.Event) Way { return ContextIn(e).Run.Way }
 
-// On returns e with its Way set to w. e may be nil.
+// On returns e with w as the flow version that it follows. e may be nil.
 func (w Way) On(e *event.Event) *event.Event {
 	if e == nil || WayOf(e) == w {
 		return e
@@ -99,8 +98,7 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether an event in s's log was stored under the flow's current version. Pass the flow versions from the event's
-// record.
+// Unedited reports whether the flow is unchanged since an event was stored in s's log. Pass the record's RecordedSteps and Run.Way.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -156,8 +154,8 @@ type Turn struct {
 // StepLeftOut reports that an event skipped a step that was removed from its flow. Hop.Subscription is where the event was at the time.
 const StepLeftOut Halt = "left-out"
 
-// WayEnded reports that a step's answer was dropped, because the flow was edited and now has no next step and no reply address. The reply
-// address from before the edit is not used.
+// WayEnded reports that a step's answer was dropped because it had nowhere to go: after an edit, the flow has neither a next step nor a
+// reply address. We do not fall back to the old reply address.
 const WayEnded Halt = "way-ended"
 
 // Errors of View.Turn.
@@ -167,7 +165,7 @@ var (
 		"a redrive sends the event through all the new steps", ErrStepRemoved)
 )
 
-// Turn returns where an event at p continues in v's version of its Sequence. p.Step may belong to an older View.
+// Turn decides which step an event goes to next, after its Sequence was edited. p.Step may belong to a View from before the edit.
 func (v *View) Turn(p Place) (Turn, error) {
 	r := v.rows[p.Step.rowKey()]
 	if r == nil || !r.complete {
@@ -178,8 +176,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// The flow's steps were reordered. Have the event stored again (Same=false), so that its switch to the new order survives a
-			// crash. On an ordered channel we cannot, because later events would overtake it.
+			// The steps were reordered before any of them saw the event, so it can take the new order. Same=false has the event stored
+			// again, so that this choice survives a crash. Skip that on an ordered channel, where later events would overtake it.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
@@ -214,16 +212,16 @@ func (v *View) Turn(p Place) (Turn, error) {
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// If we do not know the event's flow version, it may be newer than ours, and steps that look removed may really be new. Keep the event
-	// on its own version then.
+	// The event may come from a newer flow version that has not reached this process yet. A step that it has passed then looks removed,
+	// although it is really new. So do not switch the event to our version in that case.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
-	// An edit replaced one of the event's remaining steps, and we cannot tell by which new step. Fail the event. If an operator has resent
-	// it, visit all the candidates.
+	// A step that the event still has to visit was replaced, and we cannot tell which of the new steps replaced it. The event fails. If an
+	// operator resends it from the dead letters, it visits every possible replacement.
 	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }):
 		if !p.Redriven {
 			return Turn{}, ErrStepUnclear
@@ -237,8 +235,9 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved keeps an event from moving backwards when a step that it has passed is removed. Any step that preceded the removed one, in
-// the event's flow version or a later one, counts as passed too. It returns those steps' current numbers.
+// beforeRemoved keeps an event from moving backwards after edits. Say that the event has passed b, and the flow goes from [a b c] to [a x b
+// c] to [a x c]. The event must continue at c, because x came before b. The result holds the current numbers of all steps that came before
+// a passed and removed step: here, a and x.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil
@@ -273,7 +272,7 @@ func countRemoved(fates []fate) (n int) {
 	return n
 }
 
-// End returns the Turn for an event that has completed the Sequence of s and only has to reach the reply address.
+// End is like Turn, for an event that has passed all steps of s's Sequence. The result sends it to the Sequence's reply address.
 func (v *View) End(s *Step, way Way) (Turn, error) {
 	r := v.rows[s.rowKey()]
 	if r == nil || !r.complete {
@@ -315,8 +314,8 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	}
 	switch order = way.Order(); {
 	case order == "" || order == were || r.parallel:
-	// After a flow edit, the event was parked in step 0's log (see Step.Home). Its record lists only the steps still ahead, so count from
-	// the end.
+	// Step.Home moved this event to step 0's log, because its own step was removed. Its record then lists only the remaining steps: [c d]
+	// out of [a b c d] means that the event is at step 2.
 	case n == 0 && strings.HasSuffix(string(order), string(were)):
 		return order, order.Len() - were.Len(), true
 	default:

@@ -28,7 +28,8 @@ type Workflow struct {
 	Refusals map[string]string `json:",omitempty"`
 	// Hosts lists the hosts that the workflow may call, as names or *.domain. An entry without a port allows ports 80 and 443.
 	Hosts []string `json:",omitempty"`
-	// Wakes holds the egress.Target.Wake of the Services that "call: http" reaches, keyed by their "host:port" in Hosts.
+	// Wakes says how to start the scaled-to-zero Services that the workflow calls over HTTP. It maps a "host:port" from Hosts to a value
+	// for egress.Target.Wake.
 	Wakes map[string]string `json:",omitempty"`
 }
 
@@ -49,8 +50,8 @@ func (s *Subscription) WorkflowID(r Run) string {
 	return r.Key(scope.Of(s.FullName(), s.Name), "")
 }
 
-// AnswerSubject returns the subject attribute for a workflow's answer to e. If this or an outer flow passes the subject on
-// (Channel.Carry), the answer keeps it. The default is the run's id.
+// AnswerSubject returns the subject attribute for a workflow's answer to e. That is normally the id of the event that started the run. But
+// if this flow or an outer one lists "subject" in Channel.Carry, the answer keeps the incoming subject.
 func AnswerSubject(c *Channel, e *event.Event) string {
 	subject := new(event.Event).Inherit(e, c.Carry).Get("subject")
 	for outer := ContextIn(e).Returns; subject == "" && outer != ""; {
@@ -94,7 +95,7 @@ func (s *Signer) IsStoredRun(c *Channel, e *event.Event) bool {
 // SameState reports whether two events of one workflow run hold the same saved state. It is also true if neither has any state yet.
 func SameState(a, b *event.Event) bool { return a.Get(sealAttribute) == b.Get(sealAttribute) }
 
-// SealOf returns the signature of a stored run, which differs for each state.
+// SealOf returns the signature that StoreRun put on a saved workflow run. It changes whenever the run's state does.
 func SealOf(e *event.Event) string { return e.Get(sealAttribute) }
 
 // SealDefinition signs a workflow definition for storage. A definition determines which calls are made, so it must not be forgeable.

@@ -20,7 +20,8 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	if w, _ := wishOf(x.request); w.any() {
 		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
 	}
-	// Refuse the context header on a batch. It grants access to channels behind an approval step, but its signature covers only one event.
+	// The context header lets an event into the channels that follow an approval step. Its signature covers only one event, so the other
+	// events of a batch could use it to skip the approval.
 	if x.request.Field(flow.ContextHeader) != "" {
 		return Refuse(http.StatusBadRequest, "a batch cannot have the header "+flow.ContextHeader)
 	}

@@ -59,7 +59,7 @@ func (b *body) GiveWay() { b.x.request.ReadUntil(longAgo) }
 
 var longAgo = time.Unix(1, 0)
 
-// begin takes the first n bytes from the budget.
+// begin makes the request's first reservation, of n bytes, in the memory budget. It waits if the budget is used up.
 func (b *body) begin(n int64) error {
 	x := b.x
 	b.upload.Holder, b.upload.Patience = b, cmp.Or(x.BodyYield, DefaultBodyYield)
@@ -69,7 +69,7 @@ func (b *body) begin(n int64) error {
 	return b.wait(n)
 }
 
-// charge takes n bytes more from the budget.
+// charge reserves n more bytes in the memory budget. It waits if the budget is used up.
 func (b *body) charge(n int64) error {
 	if b.upload.Take(n) {
 		return nil

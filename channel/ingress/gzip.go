@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// inflates reports whether ingress must decompress the body, because the body is in gzip and has to be parsed. Events from another
-// dispatcher have to stay as they were signed.
+// inflates reports whether ingress must decompress a gzip body in order to parse it. It never does so for an event from another dispatcher,
+// because that event is signed and must not change.
 func (x *exchange) inflates() bool {
 	return gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
 		(x.parsesInput() || event.IsStructured(x.request.Fields))

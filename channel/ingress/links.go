@@ -56,8 +56,8 @@ func WithLinks(events http.Handler, prefix string, links http.Handler) http.Hand
 	})
 }
 
-// publicPath is an optional prefix of payload URLs. Links via the public address (dispatch.answerURL) need it, because only paths with
-// this prefix are forwarded from there.
+// publicPath is a prefix that payload URLs may have. The public address (dispatch.answerURL) forwards only paths with this prefix to us, so
+// a payload URL at that address must include it.
 var publicPath = strings.TrimSuffix(channel.LateAnswerPath, "/")
 
 func asksForLink(method, path, prefix string) bool {

@@ -40,7 +40,7 @@ func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 // result reaches the epoch that Apply returned, no event is routed by an older table.
 func (d *Dispatcher) Observed() uint64 { return d.engine.Tables.Observed() }
 
-// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table that may still route events to it.
+// ObservedOf is like Observed, but per channel ("namespace/name"). An old table counts only if it can still route events to the channel.
 func (d *Dispatcher) ObservedOf(logs ...string) map[string]uint64 {
 	return d.engine.Tables.ObservedOf(logs...)
 }
@@ -52,8 +52,8 @@ func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetK
 // Epoch returns the epoch of the current table, or 0 before the first Apply.
 func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
-// Edits returns the times at which this process saw changes to the given subscription's flow. Such a change can move waiting
-// events to another subscription without notifying the Observer.
+// Edits returns the last two times at which this process saw the subscription's flow being edited. An edit can move waiting events to
+// another subscription, and the Observer is not told about that move.
 func (d *Dispatcher) Edits(uid string) flow.Edits { return d.engine.Edits(uid) }
 
 // DeadLetters lists dead letters that are kept because they have no sink: see [letters.Store.DeadLetters].
@@ -138,8 +138,8 @@ func (d *Dispatcher) Accept(ctx context.Context, c *Channel, e *event.Event, sen
 	return d.engine.Accept(ctx, c, e, sender)
 }
 
-// BeginsEarly reports whether the first step of c could receive the large event e while e's data is still being stored. If so,
-// Claims.Begin is faster than Claims.Store.
+// BeginsEarly reports whether c's first step can be called while the large event e is still being uploaded to the payload store. If so,
+// store e with Claims.Begin, which is then faster than Claims.Store.
 func (d *Dispatcher) BeginsEarly(c *Channel, e *event.Event) bool { return d.engine.BeginsEarly(c, e) }
 
 // State returns the state of the subscription uid, or false if it is not in the current table.
@@ -157,8 +157,8 @@ func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscrip
 	return d.engine.Statuses(ctx, want)
 }
 
-// Windows returns the subscriptions that use at least the fraction minShare of their in-flight window. It ignores events that
-// wait for a sink, for a retry, or for a step's rate or concurrency limit.
+// Windows returns the subscriptions that use at least the fraction minShare (0 to 1) of their limit on events in flight. An event does not
+// count while it waits for a sink, for a retry, or for a step's rate or concurrency limit.
 func (d *Dispatcher) Windows(minShare float64) (all []Window) { return d.engine.Windows(minShare) }
 
 // Shadows returns the steps that have a shadow, in no particular order. A shadow is a second service whose answers are compared
@@ -225,7 +225,7 @@ func (d *Dispatcher) GiveTime(ctx context.Context, l *Link, within time.Duration
 	return d.waits.GiveTime(ctx, l, within)
 }
 
-// DropNotice returns a DropNotice that uses d's backend, payload store and keys.
+// DropNotice returns the helper that notifies waiting senders, and closes callback URLs, when a removed flow's events are dropped.
 func (d *Dispatcher) DropNotice() DropNotice {
 	return DropNotice{Backend: d.engine.Backend, Claims: d.engine.Claims, Signer: &d.engine.Signer}
 }
@@ -258,9 +258,9 @@ func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled starts the workflow run that is scheduled for the time "due". Repeated calls start only one run, until the time "next",
-// when the following run is due. That holds across all dispatchers that share a payload store. Events from outside cannot interfere with
-// this deduplication.
+// StartScheduled starts a scheduled workflow run. due is the time of this run, and next is the time of the following one. Until then,
+// repeated calls start no second run, even on other dispatchers that share the payload store. Events that clients post cannot interfere
+// with this deduplication.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
@@ -324,15 +324,16 @@ func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 	return d.canceller.LearnMigrations(ctx)
 }
 
-// ShareVersions keeps a process with an outdated flow from delivering events of a newer version. Such events wait for a process that is up
-// to date. Each process must call it with the old and the new table before switching. The processes must share their consumer groups and a
-// payload store.
+// ShareVersions tells other processes which version of each flow this process has. Processes learn of a flow edit at different times. One
+// that is behind must not deliver events of the newer version, so those events wait for a process that is up to date.
+//
+// Each process must call it before switching from table former to next. They must all share their consumer groups and a payload store.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }
 
-// ReleaseVersions unblocks events that wait for a newer flow version (see ShareVersions), by declaring this process's version the
-// newest. It reports whether the given filter selected any flow whose versions are shared.
+// ReleaseVersions declares that this process has the newest version of the flows selected by want. Their events then stop waiting for a
+// newer version (see ShareVersions). It returns false if no selected flow shares its versions between processes.
 func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *Subscription) bool) (found bool, _ error) {
 	return d.engine.ReleaseVersions(ctx, want)
 }

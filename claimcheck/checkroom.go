@@ -146,8 +146,8 @@ func (r *Checkroom) Storing() []string {
 	return ids
 }
 
-// Holds reports whether a store is still in use, because it contains any of our objects or this process is writing to it. For a store that
-// no longer takes new payloads, a false result is final.
+// Holds reports whether a store is still in use: it contains any of our objects, or this process is writing to it. Once new payloads go to
+// another store, a false result never turns true again.
 func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	s, err := r.store(id)
 	if err != nil {
@@ -183,7 +183,7 @@ func (r *Checkroom) ParseHeader(header, owner string) (Claim, error) {
 	return r.keys.ParseHeader(header, owner)
 }
 
-// Header encodes a claim for a record of its owner.
+// Header encodes and signs c as a record header. The header is valid only in the channel c.Owner.
 func (r *Checkroom) Header(c Claim) (string, error) { return r.keys.Header(c) }
 
 // Payload is the input of Checkroom.Store.
@@ -231,7 +231,7 @@ func (r *Checkroom) Memory(length int64) int64 {
 	return n
 }
 
-// newClaim returns the claim to a payload that has yet to be read.
+// newClaim picks the store, object name and expiry for a new payload. The size and hashes are filled in after the data is read.
 func (r *Checkroom) newClaim(storage *storeSet, p *Payload) (Claim, error) {
 	if p.Limit > 0 && p.Length > p.Limit {
 		return Claim{}, fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, p.Length, p.Limit)

@@ -20,8 +20,8 @@ import (
 //	'---------- payload, Size -------'---------- trailer ----------'
 //	  SHA256 of the claim               Blocks of the claim
 //
-// A state is SHA-256's intermediate hash value after a whole number of blocks (FIPS 180-4). So one pass yields both the payload's
-// hash and a check for each block: block i is intact if hashing it, starting from state i, gives state i+1. The last block must
+// The trailer lets a reader verify one block without reading the others. While hashing the payload, we save SHA-256's intermediate value
+// (its state, FIPS 180-4) after each block. Block i is intact if hashing it, starting from state i, gives state i+1. The last block must
 // give the payload's hash. A different block of the same length could pass only through a SHA-256 collision.
 
 // digester computes the hash and the trailer of a payload as it is streamed.

@@ -34,7 +34,7 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 	return s.Put(ctx, name, bytes.NewReader(data))
 }
 
-// OncePrefix starts the names of deduplication notes. Each has only a few hundred bytes, but there may be millions.
+// OncePrefix starts the names of the notes (small objects) that detect duplicates. There may be millions, of a few hundred bytes each.
 const OncePrefix = "once-"
 
 // IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep such notes apart from other objects.
@@ -56,10 +56,12 @@ const (
 	createTimeout = 10 * time.Second
 )
 
-// FirstNote lets concurrent callers agree on one text for a name: the first writer wins. If a note exists and holds reports it still
-// valid, its text is returned. If not, text is stored for ttl and returned. Agreement across processes needs a store that supports Create.
-// Stores have no compare-and-swap, so callers race to replace an obsolete note by creating a successor named after its hash. The winner's
-// note is then copied over the old one.
+// FirstNote lets concurrent callers agree on one text for a name: the first writer wins. If a text is already stored and the callback holds
+// accepts it, FirstNote returns that text. Otherwise it stores the given text for ttl, and returns it. This works across processes only if
+// the store supports Create.
+//
+// Stores have no compare-and-swap with which to replace an obsolete note. Instead, each caller tries to create a second object, named after
+// the hash of the obsolete note. Only one succeeds, and its text is then copied over the obsolete note.
 func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text []byte, ttl time.Duration, holds func([]byte) bool) ([]byte, error) {
 	object, err := noteObject(namespace, name)
 	if err != nil {

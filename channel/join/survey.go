@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Survey finds the parts that still wait in a journal, for readers that do not open it as a Journal. Read the log in order, and pass every
+// Survey works out which events still wait in a join's log, without opening the log as a Journal. Read the log in order, and pass every
 // record to SeeMark. Also pass the parts that you care about to SeePart. The zero value is ready to use.
 type Survey struct {
 	parts map[Key][]ID
@@ -25,8 +25,8 @@ func (s *Survey) SeeMark(r *backend.Record) bool {
 	return ok
 }
 
-// SeePart records a part, and reports whether it stands for a waiting run that has not been counted yet. A Parallel's branches count once
-// in all. Duplicates do not count, nor do answers and events that are addressed to a run.
+// SeePart remembers p, and reports whether the caller should count it as one more waiting run. Of a Parallel's branches, only the first one
+// seen counts. SeePart ignores duplicates, and the answers and events that are sent to a waiting run.
 func (s *Survey) SeePart(p *Part) bool {
 	if s.parts == nil {
 		s.parts = make(map[Key][]ID)
@@ -39,13 +39,13 @@ func (s *Survey) SeePart(p *Part) bool {
 	return !p.ID.once() || len(before) == 0
 }
 
-// Waits reports whether p is still waiting, meaning that SeeMark has not seen it listed as consumed.
+// Waits reports whether p is still waiting to be joined, judging by the records passed to SeeMark so far.
 func (s *Survey) Waits(p *Part) bool {
 	_, ended := s.ended[ref{p.Key, p.ID}]
 	return !ended
 }
 
-// Missing returns the slots of p's key that have no waiting part.
+// Missing returns the indexes of the branches or event types that p's join still waits for.
 func (s *Survey) Missing(p *Part) (slots []int) {
 	for slot := range p.ID.Slots() {
 		if !slices.ContainsFunc(s.parts[p.Key], func(id ID) bool { return id.Slot() == slot && s.Waits(&Part{Key: p.Key, ID: id}) }) {
@@ -58,5 +58,5 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 // AwaitsAnswer reports whether p is a waiting workflow run, or an event that waits for its step's callback.
 func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
-// IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.
+// IsOfOneRun reports whether p is joined only with events of its own run, as with a Parallel's branches or a step's callback.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }

@@ -5,17 +5,17 @@ import "strings"
 // Taker identifies the step in a Parallel's branch that accepted an event and will answer it later. It is recorded because a
 // change to the Parallel may replace the step before the answer arrives.
 type Taker struct {
-	// Name identifies the step, as in Part.Name. Branches is the Parallel's version, as in Piece.Branches.
+	// Name is the step's name. Branches lists the Parallel's branches as they were at that time; see Piece.Branches.
 	Name, Branches string
 }
 
-// Takers lists an event's Taker values, at most one per flow. They are not part of Tickets, because older releases reject a
-// ticket with extra fields. The format is:
+// Takers holds at most one Taker for each Parallel that an event is in. A Taker cannot be stored inside the event's Ticket, because older
+// releases reject a ticket with extra fields. The format is:
 //
 //	<flow>.<name>.<branches>,...
 type Takers string
 
-// Find returns the Taker for a flow.
+// Find returns the entry for the Parallel named flow.
 func (all Takers) Find(flow string) (t Taker, ok bool) {
 	if all == "" {
 		return t, false

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Ticket identifies the join and the slot that a Parallel's branch contributes to. It is attached when the event enters the
-// branch, so neither the steps' answers nor an edit of the Parallel can change the join or the slot.
+// Ticket travels with an event through a Parallel's branch. It says which join gets the branch's answer, and as which branch. It is
+// attached when the event enters the branch, so neither a step's answer nor an edit of the Parallel can change that.
 type Ticket struct {
 	Key              Key
 	Branch, Branches int
@@ -59,7 +59,7 @@ func (all Tickets) Find(flow string) (t Ticket, ok bool) {
 	return t, false
 }
 
-// With returns the list with t set as the flow's ticket.
+// With returns the list with t as the ticket for the Parallel named flow. It replaces an earlier ticket for that Parallel.
 func (all Tickets) With(flow string, t Ticket) Tickets {
 	one := prefixOf(flow) + strings.Join([]string{
 		t.Key.String(), strconv.Itoa(t.Branch), strconv.Itoa(t.Branches), encodeText(t.Subject),

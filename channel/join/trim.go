@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The journal is trimmed by acking records from the front. The broker thus never has to track gaps, and a marker (the record that
-// lists parts as consumed) outlives its parts:
+// The journal holds parts (a1, a2), and markers (A) that list parts as consumed. We ack its records strictly in order. That way the broker
+// has no gaps to track, and a marker is never deleted before its parts:
 //
 //	a1 a2 A b1 c1 c2 C      a1, a2 and their marker A are acked; b1 is still waiting, and blocks the rest
 //	        b1 c1 c2 C b1   once most records are obsolete, b1 is appended again and its old record is acked
@@ -35,8 +35,8 @@ const (
 	relocate         // the record's part is still waiting, and is moved to the end of the journal
 )
 
-// Trim acks the obsolete records at the front of the journal. A marker that lists consumed parts becomes obsolete only after "linger".
-// Trim does not contact the backend if there can be nothing to do. Calls must not overlap.
+// Trim acks the obsolete records at the front of the journal. Records that list consumed parts are kept for at least linger. If Trim knows
+// that there is nothing to ack, it does not contact the backend. Calls must not overlap.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	j.memorize(ctx, linger)
 	j.mu.Lock()

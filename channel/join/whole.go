@@ -21,14 +21,14 @@ const (
 	CompleteAttribute = "joincomplete"
 )
 
-// Piece is one entry of a Whole.
+// Piece is one input of a join, such as a branch's answer, together with its event. It may also stand for an input that is missing.
 type Piece struct {
 	Part
 	// Event is the part's event, or nil if the part is missing. The joined event includes it only if the Outcome is Arrived.
 	Event *event.Event
 	// Branches lists the Parallel's branches as they were when this part was produced, in the format of flow.Steps. It is "" if unknown.
 	Branches string
-	// Data yields the data of an Event that has a Payload. The caller sets it before Whole.Data.
+	// Data reads Event's data if that is in the payload store. Set it before calling Whole.Data.
 	Data io.Reader
 	// Structured optionally supplies the whole event, already encoded in CloudEvents structured mode. StructuredSize is its
 	// length in bytes. If it is set, Event has only the attributes.
@@ -36,15 +36,15 @@ type Piece struct {
 	StructuredSize int64
 }
 
-// Whole holds a key's parts in slot order, with a placeholder Piece for each missing slot.
+// Whole is the result of a join: its inputs, ordered by branch or event type, with a placeholder for each one that is missing.
 type Whole struct {
 	Pieces []Piece
 	// First is the part that came first.
 	First Piece
 }
 
-// Assemble combines one or more parts, given in arrival order, into a Whole. names has one label per slot, used for missing
-// parts. If the join's number of slots has changed since the parts arrived, slot numbers are used instead.
+// Assemble combines one or more parts, given in arrival order, into a Whole. names lists the join's branches or event types, and labels the
+// missing parts. If their number has changed since the parts arrived, a missing part is labelled with its index instead.
 func Assemble(parts []Piece, names []string) *Whole {
 	w := &Whole{First: parts[0]}
 	slots := w.First.ID.Slots()
@@ -73,7 +73,7 @@ func Assemble(parts []Piece, names []string) *Whole {
 	return w
 }
 
-// Late reports whether Part.Late is set on every part that is not missing.
+// Late reports whether all the parts that arrived may have come after their join had ended; see Part.Late.
 func (w *Whole) Late() bool {
 	return !slices.ContainsFunc(w.Pieces, func(p Piece) bool { return p.Outcome != Missing && !p.Late })
 }
@@ -88,8 +88,8 @@ func (w *Whole) Names(o Outcome) (names []string) {
 	return names
 }
 
-// Event returns the joined event without its data. Joining the same parts always gives the same event id. The argument "by" is
-// the name of the attribute that holds the join key (Spec.By).
+// Event returns the joined event without its data. Joining the same parts always gives the same event id. The attribute that holds the join
+// key is named in by (Spec.By), and is copied from the first part.
 func (w *Whole) Event(source, by string, now time.Time) *event.Event {
 	ids := []string{w.First.Key.String()}
 	for i := range w.Pieces {
@@ -143,7 +143,7 @@ func (w *Whole) Data() (data io.Reader, length int64) {
 	return io.MultiReader(append(all, bytes.NewReader(b))...), length + int64(len(b))
 }
 
-// stream returns the event of p in structured mode, or nil if its data is in memory.
+// stream returns a reader for p's event in CloudEvents structured mode. It returns nil if p.Event has its data in memory.
 func (p *Piece) stream() (doc io.Reader, size int64) {
 	if p.Structured != nil || p.Event.Payload == nil {
 		return p.Structured, p.StructuredSize

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Withdraw permanently removes some of one key's parts ("gone"). The key's other parts ("staying") keep waiting until their deadlines. Any
-// lease on the key ends.
+// Withdraw removes the parts in gone from their join for good. The parts in staying, which have the same key, wait on until their
+// deadlines. If someone holds a Claim on the key, that Claim ends.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID
 	if gone[0].ID.once() {
@@ -27,7 +27,7 @@ func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	return nil
 }
 
-// Keep is like Release, for a key that was due too early. Its parts wait again until their deadlines.
+// Keep is like Release. Use it if a join seemed due, but no part has reached its deadline yet. The parts wait on until then.
 func (j *Journal) Keep(c *Claim, parts []Part) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -38,8 +38,8 @@ func (j *Journal) Keep(c *Claim, parts []Part) {
 	}
 }
 
-// setDeadlines updates the index from parts that were read from the journal. If a part was stored twice, its second record may have a
-// later deadline.
+// setDeadlines extends the deadlines in the index to match parts that were just read from the journal. The two can differ if a part was
+// stored a second time, with a later deadline.
 func (x *index) setDeadlines(parts []Part) {
 	for i := range parts {
 		if h := x.find(parts[i].Key, parts[i].ID); h != 0 {

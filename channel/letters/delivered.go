@@ -28,14 +28,14 @@ type deliveredFlow struct {
 	logs   []*deliveredLog // logs that may hold events for the chosen steps
 }
 
-// deliveredLog is the set of side logs with the events that were delivered at a step's position.
+// deliveredLog lists the side logs in which one step keeps its delivered events for replay.
 type deliveredLog struct {
 	step  *flow.Step
 	parts []part
 	from  int // see part.from
 }
 
-// retainedFlows returns the flows that have chosen steps, in order.
+// retainedFlows returns the flows in which c selects at least one step, each with the side logs to read. The order is stable.
 func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliveredFlow, error) {
 	names, err := st.Sides.List(ctx)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
@@ -67,8 +67,8 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition splits each step's replay logs by the step that originally received the events. One step can hold events of several, because
-// it inherits the logs of removed steps.
+// byPosition splits each deliveredLog by the step that originally received its events. That is needed because a step takes over the side
+// logs of steps that were removed from the flow.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -82,7 +82,8 @@ func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	return all
 }
 
-// retainingSteps returns the flows that c selects, and an empty deliveredLog, by UID, for every step that keeps events for replay.
+// retainingSteps returns the flows that c selects. logs maps the UID of every step that keeps events for replay to an empty deliveredLog,
+// which the caller fills in.
 func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliveredFlow, logs map[string]*deliveredLog) {
 	v := st.Tables.Hold()
 	defer v.Release()
@@ -198,9 +199,10 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// A record with standsIn is a substitute, used only if the step has no record of its own for that run. Substitutes are few, so we
-	// track only their runs, in three passes. First replay the regular records, and note the runs with substitutes. Then cross off the
-	// runs that have a regular record. Last, replay the remaining substitutes.
+	// After a flow edit, a step may have no record of its own for a run: a new branch, for example. It then gets a substitute (standsIn),
+	// such as the first branch's record. Substitutes are few, so we remember only their runs, and read the logs up to three times. Pass 1
+	// replays the regular records and lists the runs with a substitute. Pass 2 crosses off the runs that also have a regular record. Pass 3
+	// replays the substitutes of the remaining runs.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {

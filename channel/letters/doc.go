@@ -18,7 +18,8 @@
 //
 //   - Retain uses side logs, because JetStream deletes acked records and Kafka's retention applies to a whole topic. Holding
 //     records with a second consumer group that never acks would look like a hanging step.
-//   - Only the event that begins a chain is retained. Retaining more would bring back the write per step that chains avoid.
+//   - Consecutive steps can pass an event on in memory, which saves a write per step. To keep that saving, only the first step's input is
+//     retained.
 //   - Replayed events are marked by an attribute, which reaches a step in every format. Sidecars would not copy it to answers, so
 //     replays bypass them.
 package letters

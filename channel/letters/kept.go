@@ -52,7 +52,7 @@ type tally struct {
 	said time.Time
 }
 
-// add counts n occurrences, and returns the number to be logged now, or 0.
+// add counts n occurrences. If a log message is due, it returns the total since the last message, and otherwise 0.
 func (t *tally) add(n int) int {
 	t.n += n
 	if t.n == 0 || time.Since(t.said) < logInterval {

@@ -40,7 +40,7 @@ func (l *Letter) joinKey() string {
 	return flow.RunOf(l.Event).LastWait
 }
 
-// add reports whether l is the answer of a late branch, and indexes it if so.
+// add reports whether l is a branch's answer that came after its join had ended. If so, it remembers where l is stored.
 func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
 	key := l.joinKey()
 	if key == "" || !strings.HasSuffix(l.Reason, join.LateSuffix) {
@@ -53,7 +53,8 @@ func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
 	return true
 }
 
-// addLate merges a join's late answers into the join's dead letter. It returns the positions of the letters that it merged in.
+// addLate fills in the dead letter of a timed-out join with the answers that came after the timeout. Each of those answers is a dead letter
+// too. addLate returns the positions of the ones that it used.
 func (st *Store) addLate(l *letterLog, at backend.Position, letter *Letter, late *lateBranches) (added []backend.Position, _ error) {
 	others, room := late.of[letter.joinKey()], int64(maxRejoined)
 	if len(others) == 0 {
@@ -110,7 +111,8 @@ func (p *joinedPart) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// partsOf reads a joined event, and subtracts its size from *room. It returns no parts if the data is too large or lost.
+// partsOf decodes the parts of a joined event. *room is a budget in bytes, from which it subtracts the event's size. It returns no parts if
+// the data exceeds the budget or is lost.
 func (st *Store) partsOf(e *event.Event, room *int64) (_ []joinedPart, err error) {
 	if *room -= e.Size(); *room < 0 {
 		return nil, nil

@@ -63,11 +63,11 @@ type Letter struct {
 	Cause  flow.Cause
 	// Answered means that the step has run, and its answer could not be delivered.
 	Answered bool
-	// InJoin means that the event failed in a branch of a join, and the join has been told. A redrive runs the branch again. Its answer
-	// comes too late for the join, unless the join is still waiting for another branch.
+	// InJoin means that the event failed in a Parallel's branch, and the failure was reported to the Parallel's join. A redrive runs the
+	// branch again, but the new answer is in time only if the join still waits for another branch.
 	InJoin bool
-	// For is the step that a redrive would call, or nil if there is none. After a flow edit, it may differ from Subscription. Replaced
-	// means that the step that failed is gone, and For has taken its place.
+	// For is the step that a redrive would call, or nil if there is none. After a flow edit, that may not be the step that stores the
+	// letter. Replaced is true if the failed step was removed, and the step in For replaces it.
 	For      *flow.Step
 	Replaced bool
 	// Event is the step's input event, with the dead letter attributes added. It is nil if the record cannot be decoded.
@@ -78,10 +78,11 @@ type Letter struct {
 type LetterChoice struct {
 	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored changes what the Of filter is applied to. If set, that is the subscription where a letter is stored. By default, it is the
-	// step that a redrive would call. The two differ after the step has moved within its flow.
+	// Stored matters after a flow edit, when a letter may be stored at one subscription although a redrive would call another. If Stored is
+	// set, Of tests the subscription that stores the letter. By default, Of tests the one that a redrive would call.
 	Stored bool
-	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
+	// Inner, if set, identifies the channels of flows that are called as a step of another flow. A dead letter in such a channel is
+	// included if Of selects the calling step.
 	Inner func(channel string) bool
 	// Fits, if set, filters individual letters.
 	Fits func(*Letter) bool
@@ -93,7 +94,8 @@ type LetterChoice struct {
 	Newest bool
 	// Renames maps the old names or paths of tasks to their new names, for use with Newest.
 	Renames map[string]string
-	// SkipRemoved makes Redrive forward events whose failed step was removed from the flow. Otherwise they stay dead letters.
+	// SkipRemoved is for events that failed at a step that has since been removed. If it is set, Redrive sends them on without that step.
+	// Otherwise they stay dead letters.
 	SkipRemoved bool
 }
 
@@ -134,10 +136,10 @@ type letterLog struct {
 	name, channel string
 	sub           *flow.Subscription // only the UID is set if the subscription is no longer in the table
 	step          *flow.Step         // nil if the subscription is no longer in the table
-	// called is set if this log is in a nested flow. It accepts the events whose calling step is selected.
+	// called is set if this log's flow is called by other flows. It reports whether the request selects the step that sent the event.
 	called func(*event.Event) bool
-	// chooses filters dead letters by the step that a redrive would send them to. It is set only if the request selects just some of the
-	// flow's steps.
+	// chooses reports whether the request selects the step to which a redrive would send a letter. It is nil unless the request selects
+	// only some of the flow's steps.
 	chooses func(*flow.Step) bool
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Move empties the side logs of a step that was removed from its flow, so that its log can be deleted. Dead letters move to the
-// step that flow.Step.Home returns, and retained events to the flow's first step.
+// Move empties the side logs of a step that was removed from its flow, so that its log can be deleted. Each dead letter moves to the step
+// that is now responsible for it (see flow.Step.Home). Events kept for replay move to the flow's first step.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
 	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce, ByKey: s.Channel.Ordered}, func(_ context.Context, rec *backend.Delivery) error {
@@ -59,8 +59,8 @@ func (st *Store) moveRetained(s *flow.Step) error {
 	return err
 }
 
-// MoveRetained moves one log of events kept for replay from a removed step to the flow's first step. Unlike Move, it works when no
-// dispatcher has the removed step any more. Pass that step's former position in the flow as "number".
+// MoveRetained moves the events kept for replay in the named side log to the flow's first step. The log belongs to a removed step, and
+// number is that step's former position in the flow. Unlike Move, it works even if the step is no longer in any dispatcher's table.
 func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
 	_, group, purpose, _ := backend.ParseSideLog(name)
 	p, _ := parsePart(purpose)

@@ -66,7 +66,7 @@ func (p part) compare(o part) int {
 	return cmp.Or(p.begin.Compare(o.begin), cmp.Compare(p.number, o.number), strings.Compare(p.purpose(), o.purpose()))
 }
 
-// partNow returns the first side log for events retained now, given the retention period. It uses whole seconds, as log names do.
+// partNow returns the first side log of the current time span. A span is 1/retainParts of keep, in whole seconds as in log names.
 func partNow(keep time.Duration, large bool) part {
 	length := max(time.Second, (keep / retainParts).Truncate(time.Second))
 	return part{begin: time.Unix(time.Now().Unix(), 0).Truncate(length), length: length, large: large}

@@ -83,7 +83,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		// Delete only one side log per pass on account of a full store. The next pass checks whether that freed enough space.
+		// If the store was full, deleting this one log may have been enough. Clear full, and let the next pass check again.
 		all, full = all-sizes[i], false
 	}
 	return nil
@@ -97,8 +97,8 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		// Skip logs whose size cannot be estimated. Also skip logs inherited from a removed step, since they were filled under that step's
-		// size limit.
+		// Without an average record size, there is no estimate. A log taken over from a removed step (p.from > 0) does not count either: it
+		// was filled under that step's own size limit.
 		if mean == 0 || p.from > 0 {
 			continue
 		}

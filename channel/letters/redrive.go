@@ -30,12 +30,12 @@ import (
 // lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
 
-// RedriveNotice is how long the leader of an ordered channel may overlook a redriven event. Redrive waits that long before it
-// returns, so that no event that is accepted afterwards overtakes the redriven events of its key.
+// RedriveNotice is how long the process that reads an ordered channel may take to notice a redriven event. Redrive waits that long before
+// it returns. An event that is published afterwards therefore cannot overtake redriven events with the same key.
 const RedriveNotice = time.Second
 
-// redriveNumbers generates the numbers that order redriven events among the waiting events of the same key. The numbers are odd, so
-// that they never collide with the even numbers that the engine assigns.
+// redriveNumbers generates sequence numbers for redriven events. An ordered channel sorts the waiting events of a key by such numbers.
+// These are odd and the engine's are even, so they never collide.
 type redriveNumbers struct {
 	mu   sync.Mutex
 	last uint64
@@ -139,8 +139,8 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 			}
 			if letter := st.letterOf(rec, l); l.has(&c.choice, &letter) {
 				if o.Only[rec.Position()] = true; joins && c.late.add(&letter, previous, rec.Position()) {
-					// Move the letters one at a time. A late answer is merged into an earlier letter, and may be removed only once the merged event is
-					// stored.
+					// This letter is an answer that missed its join. It will be merged into the join's earlier letter, and must stay until
+					// the merged event is stored. So handle the letters one at a time.
 					o.AtOnce = 0
 				}
 			} else {
@@ -218,9 +218,9 @@ type renewer interface {
 	WithNewest(ctx context.Context, s *flow.Step, run *event.Event, renames map[string]string) (*event.Event, error)
 }
 
-// reopener is an optional Engine extension that resets a caller's stored answer.
+// reopener is an optional Engine extension for redriving an event whose sender waits for the flow's answer.
 type reopener interface {
-	// Reopen makes the answer URL of e's caller report "no answer yet" instead of the failure.
+	// Reopen clears the failure that was stored for e's sender. The URL that the sender polls then says "no answer yet" again.
 	Reopen(ctx context.Context, e *event.Event) (undo func())
 }
 
@@ -229,7 +229,7 @@ type recorder interface {
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
 
-// record adds the removal of a dead letter to the run's history. s may be nil.
+// record writes to the run history that a dead letter was redriven or dropped. It does nothing if s is nil.
 func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at time.Time) {
 	engine, ok := st.Engine.(recorder)
 	if !ok || s == nil {
@@ -276,15 +276,16 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if err != nil {
 		return err
 	}
-	// Record that the run may now exist twice. Go on even if the payload store is too full for that, because redriving frees space there.
+	// A crash after the publish would leave both the dead letter and the redriven run, so mark the run as possibly stored twice. If the
+	// payload store is too full for the mark, go on anyway: redriving frees space there.
 	if err := st.NoteCopy(st.Working, l.step, letter.Event); err != nil && !errors.Is(err, claimcheck.ErrFull) {
 		return fmt.Errorf("%w, as the payload store is away: %w", errStays, err)
 	}
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	// Clear the failure that is stored for the waiting client, before publishing, because the new answer may arrive at once. A join's
-	// branch has nothing to clear: the client gets the join's answer, not the branch's.
+	// A client may be polling for the flow's answer, and now sees the failure. Clear it before publishing, because the new answer may
+	// arrive at once. A joined branch has nothing to clear: the client gets the join's answer, not the branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}
@@ -301,14 +302,14 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	return err
 }
 
-// wouldSkipStep reports whether a redrive would skip the step at which the event failed, because that step has been removed. A letter with
-// ErrStepUnclear skips nothing: it failed because an edit made its route ambiguous, not at a step.
+// wouldSkipStep reports whether the event failed at a step that has since been removed, so that a redrive would skip that step.
+// ErrStepUnclear does not count. It means that no step failed: a flow edit left it unclear which step should get the event.
 func (l *Letter) wouldSkipStep() bool {
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event failed at a Parallel's branch filter that has since been removed. Normally l.Replaced shows
-// that. For a letter that was moved to another step, only its cause and destination do.
+// hasLostFilter reports whether the event failed at the filter of a Parallel's branch, and that filter has since been removed. l.Replaced
+// misses this if the letter was moved to another step, so the cause and the address that failed are checked too.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
@@ -337,8 +338,8 @@ func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error 
 	}
 }
 
-// revived returns the record that redrives a dead letter from the point where it failed. Set "rejoined" if the letter is a timed-out join
-// to which addLate has added the missing answers.
+// revived builds the record that redrives a dead letter. If the step had already answered, the record only has that answer forwarded. Set
+// rejoined if addLate has merged late answers into the letter.
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
@@ -365,8 +366,8 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven returns e ready for a redrive, with the redrive counted and its old callback link removed. If the letter failed for lack of a
-// signing key, redriving it means going on without that key. So the context that could not be verified is dropped too.
+// redriven prepares e for a redrive: it counts the redrive, and removes the old callback URL. If e failed because we lack the key that
+// signed its flow.Context, a redrive means "go on without that key". The unverified context is then dropped too.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++

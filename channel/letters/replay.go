@@ -34,8 +34,8 @@ const ReplayAttribute = "sidestepreplay"
 type ReplayChoice struct {
 	// Of selects subscriptions; its channel argument is "namespace/name". If Of is nil, all are selected.
 	Of func(channel string, s *flow.Subscription) bool
-	// Entered restarts a Sequence or Parallel from the top: the events that once entered the flow go to its current first steps. By
-	// default, each step gets the events that it received before. The difference matters only if the flow's steps have changed.
+	// Entered replays a Sequence or Parallel from its start: the flow's original input events go to its current first steps. By default,
+	// each step gets the same events as before. The two differ only if the flow has been edited.
 	Entered bool
 	// Since and Until, if not zero, limit the time of the original delivery.
 	Since, Until time.Time
@@ -57,7 +57,7 @@ type Delivered struct {
 	First, Last   time.Time
 }
 
-// Delivered sums up the events that a choice selects, for each subscription whose channel has Retain.
+// Delivered returns, per subscription, the number and size of the events that a Replay of c would send.
 func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, error) {
 	cursor, err := c.cursor()
 	if err != nil {

@@ -27,8 +27,8 @@ type replayCursor struct {
 	nonce        uint64 // gives each replay its own runs and idempotency keys; a resumed replay reuses it
 	start, read  replayPosition
 
-	// Events finish out of order. All events before "sent" are done, and "ahead" holds the later ones that are done too. Both fields are
-	// guarded by the progressReporter.
+	// Events finish out of order. If events 1, 2 and 5 are done, sent is the position after 2, and ahead holds the position after 5. The
+	// progressReporter guards both fields.
 	sent  replayPosition
 	ahead map[int64]replayPosition
 }

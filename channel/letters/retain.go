@@ -18,12 +18,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A channel with Retain keeps its subscriptions' delivered events, to be sent again (replay.go):
+// A channel with Retain keeps delivered events for replay (replay.go). A chain is a series of steps with no write in between:
 //
 //	a chain succeeds --> publish its first event to <log>//<uid>/delivered-… --> ack its record
 //
-// Each side log covers a time span. Events beyond the age or size limit can thus be deleted a whole side log at a time, without
-// being read, and a reader never holds more than a fraction of the retained events.
+// Each side log covers a time span. To enforce the age and size limits, we delete whole side logs, without reading them. It also means that
+// a reader handles only a fraction of the retained events at a time.
 //
 //	ns/c//<uid>/delivered-1761130800-10800-0         9:00 to 12:00, full
 //	ns/c//<uid>/delivered-1761130800-10800-1         9:00 to 12:00
@@ -49,7 +49,7 @@ const (
 // reset if the log moves to another backend.
 const deliveredHeader = "sidestep-delivered"
 
-// ownHeader marks the record of a delivered event if no other record refers to its payload.
+// ownHeader marks a retained record as the only one that refers to its payload. The payload can then be deleted with the side log.
 const ownHeader = "sidestep-claim-own"
 
 // retained keeps delivered events for a replay.
@@ -69,7 +69,7 @@ type retainedKey struct {
 	large bool
 }
 
-// retainedLog is the state of the side log that currently receives the events for a retainedKey.
+// retainedLog tracks the side log to which a subscription now writes its delivered events. Small and large events each have their own.
 type retainedLog struct {
 	part   part
 	exists bool          // the side log has been created
@@ -82,7 +82,8 @@ type retainedLog struct {
 	records, all int64
 }
 
-// Delivery is an event to be retained: the input of a chain of steps that completed successfully.
+// Delivery is a successfully delivered event that is to be kept for replay. If several steps ran with no write in between, it is the first
+// step's input.
 type Delivery struct {
 	Event *event.Event
 	From  *backend.Delivery // the record that the event was read from
@@ -210,7 +211,7 @@ func (k *retained) make(s *flow.Step, p part, over chan struct{}) {
 	}
 }
 
-// forget records that a side log was deleted, so that the next event recreates it.
+// forget marks side log p as deleted. If p is still the log being written to, the next retained event creates it again.
 func (k *retained) forget(uid string, p part) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -240,7 +241,8 @@ func (k *retained) failed(s *flow.Step, large bool, err error) {
 	k.store.Observer.End(&flow.End{Ending: flow.Unretained, Log: s.Channel.LogName(), UID: s.UID})
 	k.mu.Lock()
 	l := k.log(s.UID, large)
-	// Suspend retention only for as long as the outage has lasted so far, because events delivered meanwhile can never be replayed.
+	// After a failure we stop retaining for a while, and events delivered meanwhile can never be replayed. So if the error is temporary,
+	// stop only for as long as the outage has lasted so far.
 	if mayPass(err) {
 		l.away = cmp.Or(l.away, time.Now())
 		l.shut = time.Now().Add(min(time.Since(l.away), retainPause))

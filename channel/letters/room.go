@@ -30,8 +30,8 @@ const (
 	// A dead letter log is checked ahead of schedule each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
-	// Dead letters may fill 1/lettersPart of the store. That space is split evenly among the steps that have any, but no step gets more
-	// than 1/minSharers of it. DefaultDeadLetterBytes per step is always allowed.
+	// All dead letters together may fill 1/lettersPart of the store. The steps that have dead letters split that space evenly, as if there
+	// were at least minSharers such steps. Each step always gets at least DefaultDeadLetterBytes.
 	lettersPart = 2
 	minSharers  = 4
 	// defaultShare is how many bytes of dead letters a step may keep if the size of the store is unknown.
@@ -223,8 +223,9 @@ func (k *kept) check(ctx context.Context, name string) error {
 	return k.store.carryHeld(ctx, log, uid)
 }
 
-// wouldPause reports whether the dead letters' estimated size is enough to pause the step, or to keep it paused. On true, the caller reads
-// the log for the exact size. So a paused step whose number of letters is unchanged yields false, which saves that read.
+// wouldPause reports whether the estimated size of the dead letters would pause the step, or keep it paused. If so, the caller reads the
+// whole log to get the exact size. To avoid repeating that read, wouldPause returns false for a paused step whose number of letters has not
+// changed since the last read.
 func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -258,8 +259,8 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size estimates a log's size in bytes, from the average of the records that this process has seen. That is too rough if it has seen few,
-// and the log may be near its capacity ("room"). In that case it reads a sample of the log.
+// size estimates a log's bytes from the average size of the records that this process has seen. If it has seen too few of them and the log
+// may be nearly full, it reads a sample of the log instead. room is the log's capacity in bytes.
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)
@@ -279,8 +280,8 @@ func (k *kept) fewestToFill(room int64) int64 {
 	return room / int64(max(1, k.store.Backend.Limits().MaxRecordBytes))
 }
 
-// count returns the size in bytes of a log with the given number of dead letters. At the given limit it stops reading, and
-// extrapolates.
+// count measures a dead letter log by reading it, and returns its size in bytes. letters is the number of records in the log. Once it has
+// read limit.records or limit.bytes, count stops and estimates the rest.
 func (k *kept) count(ctx context.Context, name string, letters int64, limit sizes) (int64, error) {
 	var s sizes
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
@@ -369,8 +370,8 @@ type carrier interface {
 	CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error
 }
 
-// carryHeld keeps a paused step from blocking its log's move to another backend, by copying the step's backlog there. It applies only to a
-// step that is paused because its dead letter storage is full.
+// carryHeld handles a step that is paused for too many dead letters while its log is moving to another backend. The step's backlog does not
+// drain, which would block the move. So carryHeld copies the backlog to the new backend.
 func (st *Store) carryHeld(ctx context.Context, log, uid string) error {
 	b, ok := st.Backend.(carrier)
 	if !ok {

@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A pause caused by full dead letter storage is not persisted. A starting process must rediscover such pauses before calling any
-// step, since an event from any log can be passed directly on to a paused step:
+// A step is paused when its dead letters fill their space, but that pause is not persisted. So a starting process must find those steps
+// again. Until then it calls no step at all, because any step might pass its answer directly to one that should be paused:
 //
 //	all steps wait      until the broker has reported how many dead letters each has
 //	one step is paused  while its dead letters are measured, if there are enough that they might fill its share

@@ -18,7 +18,7 @@ import (
 type Engine interface {
 	// PauseFull pauses a subscription whose dead letter storage is full. Passing a nil error resumes the subscription.
 	PauseFull(uid string, why *DeadLettersError) error
-	// Post makes one attempt at a request that replays an event of s to another address.
+	// Post sends req once, without retries. A replay uses it to send the events of step s to a URL that the operator chose.
 	Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result
 }
 
@@ -95,7 +95,7 @@ func (st *Store) Keeps(c *flow.Channel) bool { return st.kept.keep(c) > 0 }
 // KeptFor returns how long a channel's dead letters are kept.
 func (st *Store) KeptFor(c *flow.Channel) time.Duration { return max(st.kept.keep(c), 0) }
 
-// Stored counts a record that the engine has stored among the dead letters of s.
+// Stored adds rec to the tracked size of s's dead letters. The engine calls it after writing a dead letter.
 func (st *Store) Stored(s *flow.Step, rec *backend.Record) {
 	st.kept.stored(sidelog.Name(s, sidelog.DeadLetters), int64(rec.Size()))
 }

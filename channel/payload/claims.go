@@ -177,9 +177,9 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome puts e's large data into the payload store, in the namespace of channel "to", so that a record there can refer to it. It uploads
-// local data, and copies another namespace's. To avoid a second copy, pass a stored payload that may have the same content as "same", or
-// else nil.
+// Rehome makes e's large data available to a record in the given channel. Data in memory or on the local disk is uploaded to the payload
+// store. Data that is stored in another namespace is copied to the channel's namespace. same is an optional stored payload: if its content
+// matches, it is reused and nothing is uploaded.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

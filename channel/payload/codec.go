@@ -131,7 +131,8 @@ func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, ext
 	return x.record(e, extra), nil
 }
 
-// record builds the record for e. If the record is too large, the run header is left out, so that the event is not lost.
+// record builds the record for e. If the record is too large for the backend, it leaves out the header that identifies e's run. The event
+// then starts a new run, which is better than losing it.
 func (x *Codec) record(e *event.Event, headers []backend.Header) backend.Record {
 	r := event.ToRecord(e, headers...)
 	if x.MaxRecordBytes > 0 && r.Size() > x.MaxRecordBytes {

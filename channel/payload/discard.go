@@ -21,10 +21,10 @@ import (
 //	record settled --> queue --- discardDelay ---> still one group, and the broker answers? --> delete
 //	                     '-- full: left to the sweeper                           '-- no: left to it, too
 //
-// The delay allows for redelivery. If a step answers with the payload that it received, both its input record and the answer's
-// record refer to that payload. The process may be killed after publishing the answer but before acking the input. The input is
-// then redelivered within 10 s and needs the payload, even if the answer has been acked by then. A record that is redelivered
-// even later has already been processed completely, and may find its payload deleted.
+// Deletion is delayed because a record may be redelivered. Suppose a step echoes its input, so that the input record and the answer's
+// record share one payload. The process publishes the answer, and dies before acking the input. Within 10 s the input is redelivered and
+// needs the payload, although the answer may already be acked. If the input is redelivered after the delay, its payload may be gone, but
+// the event has then been fully processed.
 const (
 	discardDelay   = 30 * time.Second
 	finishDelay    = time.Second // replaces discardDelay at shutdown
@@ -63,8 +63,8 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last allows deleting the payload even if its channel is gone by then. It is set if the channel was being removed, and no other
-	// consumer group could need the record.
+	// last is set if, when the payload was queued, its channel was being removed and no other consumer group needed the record. The payload
+	// can then be deleted even after the channel is gone.
 	last bool
 }
 
@@ -188,8 +188,9 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether no other consumer group can need the record's payload. A group that is being added right now is no risk.
-// Channel.Shared is set before a second group is created, so while it is false, any new group starts after this record.
+// alone reports whether the group that acked the record is the channel's only consumer group, so that nobody else needs the payload. This
+// cannot race with adding a group, because Channel.Shared is set before a second group is created. If Shared is still false, any new group
+// will start reading after this record.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true
@@ -227,8 +228,8 @@ func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bo
 	}
 	return func(d *discard) bool {
 		k := key{d.Source, d.Group}
-		// The log or group is gone, so the ack cannot be verified. Deleting the payload is still safe if the whole channel was drained and
-		// deleted.
+		// The log or group no longer exists, so we cannot ask the broker about the ack. Delete the payload only if the whole channel has
+		// been drained and deleted.
 		if gone[k] {
 			return d.last && q.tables.Current().ByLog(d.Log) == nil
 		}

@@ -11,11 +11,11 @@
 //
 // A payload is deleted in one of these ways.
 //
-//   - Early, by [Discards], 30 s after the only record that referred to it was acked. [Tracker] determines whether other records
-//     refer to it. Early deletion is skipped if the payload is shared (see [Share]: its channel has several subscriptions, a
-//     caller gets it, or it is a flow's origin). It is also skipped if the event became a dead letter, waits in a side log or is
-//     retained, or if the record was redelivered or could not be acked. A valid link or a shadow that is reading the payload
-//     ([Discards.Pin]) prevents it too.
+//   - Early, by [Discards], 30 s after the only record that referred to it was acked. [Tracker] determines whether other records refer to
+//     it. Three things prevent this. First, the payload is shared (see [Share]): its channel has several subscriptions, a waiting sender
+//     gets it, or it is the data with which a flow started. Second, the event may be read again: it is a dead letter, waits in a side log,
+//     is retained, was redelivered or could not be acked. Third, the payload is in use: a download link is still valid, or a shadow service
+//     is reading it ([Discards.Pin]).
 //   - 30 s after the only join part that referred to it was consumed; see [Tracker.ReleasePart].
 //   - 30 s after the end of the only workflow run that held it as a file.
 //   - Together with the side log of retained events that holds the only reference; see [Claims.Delete].

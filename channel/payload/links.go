@@ -19,8 +19,8 @@ import (
 //	event with payload <---Returned---- dataref: link, no data <---' (unchanged)
 //	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
 
-// When a step gets a download link in place of the data, the link is in the CloudEvents attribute dataref. The HTTP header referenceField
-// then tells the step that Sidestep made the link, not a client.
+// A step may get a download link instead of the data, in the CloudEvents attribute dataref. Clients can set dataref too, so the HTTP header
+// referenceField tells the step that the link comes from Sidestep.
 const (
 	dataref        = "dataref"
 	referenceField = "sidestep-claim"
@@ -80,9 +80,9 @@ type Handed struct {
 	Link, Owner string
 }
 
-// Returned removes our download link (dataref) from a step's answer, so that later steps cannot read a payload meant only for this step.
-// An answer with the link and no data gets the linked payload as its data. Other people's links are kept, and so is a link that the input
-// event already had.
+// Returned handles a step's answer that contains one of our download links (dataref). It removes the link, which was meant for that step
+// only. If the answer has no data, the linked payload becomes its data. A dataref stays if Sidestep did not make it, or if the input event
+// already had it.
 func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*event.Event, error) {
 	if c == nil || reply == nil {
 		return reply, nil
@@ -112,7 +112,7 @@ func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*
 	return own, nil
 }
 
-// Referred is like Returned, but never copies a payload. It is for a shadow's answer, which is compared and then discarded.
+// Referred is like Returned, for the answer of a shadow service. That answer is only compared, so its payload is never copied.
 func (c *Claims) Referred(reply *event.Event, to Handed) *event.Event {
 	if c == nil || reply == nil {
 		return reply

@@ -65,8 +65,7 @@ type Local struct {
 	files []*disk.SpoolFile
 }
 
-// Adopt takes ownership of p's local copy, so that l will release it. Only a payload whose upload was started by Claims.Begin has such a
-// copy.
+// Adopt makes l responsible for freeing the local copy that Claims.Begin made of p. Other payloads have no such copy.
 func (l *Local) Adopt(p event.Payload) {
 	if c, ok := p.(*claimed); ok {
 		l.upload = c.upload
@@ -74,7 +73,7 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach redirects reads of the record's payload to the local copy that was passed to Adopt.
+// Attach makes own, a payload just decoded from its record, read from the local copy that Adopt took over.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload
@@ -116,8 +115,8 @@ func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.P
 	return spooled{f}, nil
 }
 
-// Enters is called when the task moves on to a step whose input has the payload p, or nil. It frees the local copy of the previous step's
-// input, unless that is p too.
+// Enters frees the local copy of the previous step's input, unless the next step gets the same payload. Call it before each step with the
+// payload of that step's input, which may be nil.
 func (l *Local) Enters(p event.Payload) {
 	switch before := l.input.(type) {
 	case spooled:

@@ -10,9 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord extends the lifetime of a record's payloads, and must be called before the record is copied. The sweeper spares an expired
-// payload only for records stored before the expiry, which a new copy would not be. The result is the claim for the event's data, if any.
-// Pass a nil room if the payload store is not open yet.
+// RenewRecord extends the lifetime of a record's payloads. Call it before copying the record. An expired payload survives only while a
+// record from before its expiry remains, so the new copy alone would not keep it alive.
+//
+// It returns the reference to the event's stored data, if any. room is the payload store, or nil if that is not open yet.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {

@@ -15,8 +15,8 @@ import (
 //	the flow.Context              is attached, and stored in a header of each record
 //	a link to the origin          is made from the Context for each call, and is taken out of the answer
 //
-// The origin is the payload of the event that entered the flow. There is no way to know which record refers to it last, so each
-// record renews it, and only the sweeper deletes it.
+// The origin is the data with which the flow started. We cannot know which record will be the last to need it. So every new record extends
+// its lifetime, and it is deleted only after it has expired.
 
 // EnterFlow notes the payload of an event that comes from outside the flow, so that later steps can link to that original.
 func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
@@ -49,7 +49,7 @@ func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 	return claim, err == nil
 }
 
-// WithOriginLink adds a link to the flow's original data to e, if the channel is configured to carry that data.
+// WithOriginLink gives e a download link for the data with which its flow started, if the channel is configured to pass that on.
 func (c *Claims) WithOriginLink(ctx context.Context, in *flow.Channel, e *event.Event) (*event.Event, error) {
 	claim, ok := c.origin(e)
 	if !ok || !in.CarriesData() || claim.Namespace() != in.Namespace || c.LinkBase() == "" {
@@ -70,8 +70,8 @@ func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	return e.Drop(flow.OriginAttribute)
 }
 
-// appendContext adds e's flow.Context to headers bound for c. If the Context refers to the flow's first payload, that payload is kept
-// alive.
+// appendContext adds e's flow.Context to the headers of a record or request of channel c. The Context may refer to the data with which the
+// flow started. If later steps can still use that data, its lifetime is extended. Otherwise the reference is dropped.
 func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event, scope string) ([]backend.Header, error) {
 	if flow.ContextIn(e).Origin == (flow.Origin{}) {
 		return x.Signer.AppendContext(headers, e, scope), nil
@@ -91,8 +91,8 @@ func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *
 	return x.Signer.AppendContext(headers, run.On(e), scope), nil
 }
 
-// readContext reads the flow.Context from a record's headers, and attaches it to the decoded event e. Set e.Payload first. If the record
-// names no run, e gets a new run, whose ID (Run.Entry) the caller must fill in.
+// readContext reads the flow.Context from a record's headers, and attaches it to the decoded event e. Set e.Payload first. A record without
+// a run header starts a new run. The caller must then fill in that run's ID (Run.Entry).
 func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	run, err := x.Signer.RecordedContext(rec, e)
 	if err != nil {
@@ -105,7 +105,7 @@ func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	run.Attach(e)
 }
 
-// AppendContextField adds the Context of e to the headers of a request that takes e to the next step's channel.
+// AppendContextField adds e's flow.Context to the HTTP headers in fields, for a request with which a step of channel c sends e on.
 func (x *Codec) AppendContextField(ctx context.Context, fields []event.Attribute, c *flow.Channel, e *event.Event) ([]event.Attribute, error) {
 	headers, err := x.appendContext(ctx, nil, c, e, c.Namespace)
 	for _, h := range headers {

@@ -13,7 +13,8 @@ import (
 // A payload reference (claim) with an unknown signing key may be forged, so we do not follow it. We do copy it to the event's next record,
 // so that it works again if the key is restored.
 
-// otherKeyError reports an unknown signing key. It wraps flow.ErrOtherKey, or event.ErrPayloadGone when returned from a read.
+// otherKeyError means that we lack the key that signed a payload reference. kind is event.ErrPayloadGone if the error comes from reading
+// the payload, and flow.ErrOtherKey otherwise.
 type otherKeyError struct{ kind error }
 
 func (e otherKeyError) Unwrap() error { return e.kind }
@@ -30,8 +31,8 @@ func OtherKey(p event.Payload) error {
 	return nil
 }
 
-// brokerOf returns the Broker of a Trigger's log, or "" for any other log. When an event moves from a Broker to a Trigger, its payload
-// claim is normally re-signed for the Trigger. With an unknown key that is impossible, so the claim still names the Broker.
+// brokerOf returns the Broker of a Trigger's log, or "" for any other log. A Trigger's record may hold a payload reference that is still
+// signed for the Broker. That happens if the signing key was unknown when the event was routed, so that we could not re-sign it.
 func (x *Codec) brokerOf(log string) string {
 	if c := x.Tables.Current().ByLog(ownerOf(log)); c != nil && c.Trigger != nil {
 		return c.Trigger.Broker

@@ -11,8 +11,8 @@ import (
 // A stored workflow run can refer to payloads (its files) from inside its data, not just from a header. See
 // channel/internal/workflows/runfiles.
 
-// RenewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
-// this can be checked without parsing the run.
+// RenewAttribute is set on a stored workflow run that has files in the payload store. It holds the Unix time at which their lifetime must
+// next be extended, so that this can be checked without parsing the run.
 const RenewAttribute = "sidesteprenew"
 
 // RunRenewer extends the lifetime of a stored workflow run's files, before the run is written to channel c.
@@ -29,7 +29,7 @@ func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	return c.claim, c.shared.Load() || c.retained.Load(), true
 }
 
-// Claimed returns the payload for a claim. If lent is true, the caller keeps owning the payload, and events never delete it.
+// Claimed wraps a claim as an event.Payload. Set lent if the caller still needs the data, so that acking an event never deletes it.
 func (c *Claims) Claimed(claim claimcheck.Claim, lent bool) event.Payload {
 	p := &claimed{claims: c, claim: claim, lent: lent}
 	p.shared.Store(lent)

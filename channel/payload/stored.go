@@ -94,7 +94,7 @@ func Error(err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
-// lost is a payload that cannot be read because its claim is unusable.
+// lost stands in for an event's data if the record's reference to that data cannot be used. Reading it fails.
 type lost struct {
 	why    error
 	header string // the raw claim, if the only problem is an unknown key; see otherkey.go
@@ -132,8 +132,8 @@ func Object(p event.Payload) string {
 	return ""
 }
 
-// Retainable reports whether p will last long enough for its event to be kept for replay. It will not if the event arrived before Retain
-// was enabled, because acking another record may then delete p.
+// Retainable reports whether an event with payload p can be kept for replay. It cannot if the event was read before Retain was turned on.
+// Nothing then protects p from being deleted when another record that refers to it is acked.
 func Retainable(p event.Payload) bool {
 	stored, ok := p.(*claimed)
 	return !ok || stored.shared.Load() || stored.retained.Load()

@@ -13,14 +13,14 @@ import (
 // Tracker tracks the payloads stored while processing one record, to determine which can be deleted afterwards. The zero value is
 // ready to use.
 type Tracker struct {
-	// made holds the answer payloads that were stored during processing.
+	// made lists the payloads that were newly stored for the steps' answers.
 	made []claimcheck.Claim
 	// published lists the objects that a published record may refer to.
 	published []string
 	moved     []moved
 }
 
-// moved caches one result of Rehome: which data was stored for which log.
+// moved remembers that Rehome has stored some data for a log, so that it does not store that data again.
 type moved struct {
 	data *byte         // identifies the source if it was in memory
 	from event.Payload // identifies the source if it was a payload
@@ -28,7 +28,7 @@ type moved struct {
 	to   event.Payload
 }
 
-// movedTo returns the payload in which e's data has already been stored for the given log, or nil if there is none.
+// movedTo returns the payload that an earlier Rehome stored for the same data and log, or nil.
 func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	for i := range p.moved {
 		m := &p.moved[i]
@@ -39,7 +39,7 @@ func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	return nil
 }
 
-// Answered records the payload of a step's reply, unless the reply shares the input's payload.
+// Answered tracks the payload that was stored for a step's reply, so that Release can delete it if no record refers to it.
 func (p *Tracker) Answered(entering, reply event.Payload) {
 	r, ok := reply.(*claimed)
 	if !ok {
@@ -65,8 +65,8 @@ func (p *Tracker) Withdraw(x event.Payload) {
 	}
 }
 
-// ReleasePart queues for deletion the payload of an event that a join has finished with. It skips the payloads that Release will handle:
-// that of the task's input ("own"), and those of the answers that the task received.
+// ReleasePart queues part for deletion. part is the payload of an event that a join has consumed, and own is the payload of the record
+// being processed. If part is that payload, or that of a step's answer, it is left to Release.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {
@@ -75,8 +75,8 @@ func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	}
 }
 
-// Release queues for deletion the payloads that no record needs any more. Call it once the input record is acked or returned to the
-// broker. Pass that record's payload as "own", and its location as "from".
+// Release queues for deletion the payloads that no record needs any more. Call it once the input record is acked or returned to the broker.
+// The arguments own and from are that record's payload and location.
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -103,8 +103,8 @@ func (p *Tracker) Owns(x event.Payload) bool {
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is like Claims.Rehome, but avoids storing the same data twice. It reuses what this Tracker has already stored for the channel. It
-// also reuses "own", the input's payload, if the step answered with the same data. On error it returns e unchanged.
+// Rehome is like Claims.Rehome, but avoids storing the same data twice. A second call for the same data and channel reuses the first
+// result. If the step echoed its input, the input's payload (own) is reused. On error, Rehome returns e unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

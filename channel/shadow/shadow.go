@@ -8,9 +8,9 @@
 //
 // Events for a shadow are held in memory. Their payloads stay in the payload store, and are not deleted while the shadow needs them.
 //
-// A shadow is called after the step has answered. A traffic mirror in front of the step could not pair up the answers, and would
-// repeat every retry. Shadows use separate connections, so that they cannot slow down a step on the same host. Sidecars do not
-// report events in the middle of a chain, so the dispatcher calls a shadowed step itself.
+// The dispatcher calls a shadow after the step has answered. Mirroring traffic in a proxy would not do: it could not pair up the answers,
+// and would mirror every retry. Shadows use separate connections, so that they cannot slow down a step on the same host. The dispatcher
+// also calls a shadowed step itself, because it does not see the events that sidecars pass from step to step.
 package shadow
 
 import (
@@ -137,7 +137,7 @@ func (x *Set) Follow(v *flow.View) {
 	x.all.Store(&now)
 }
 
-// shadow is the running shadow of one step.
+// shadow holds the queue, the calls in flight and the comparison results for one step's shadow service.
 type shadow struct {
 	flow.Shadow
 	step   string // the URL of the step that it is compared with

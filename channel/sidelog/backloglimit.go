@@ -25,7 +25,8 @@ type BacklogLimits struct {
 	running sync.Mutex                               // held by the running Watch
 
 	mu sync.Mutex
-	// batches counts the events of the batches that are being stored, by log. It is a pointer so that this released type stays comparable.
+	// batches counts, by log, the events that Reserve has set aside space for. A plain map would make this exported type incomparable,
+	// which would break the API.
 	batches *map[string]int64
 }
 
@@ -63,8 +64,8 @@ func (l *BacklogLimits) Room(c *flow.Channel) error {
 	return nil
 }
 
-// Reserve makes room for a batch of n events in c's backlog, until release is called. It counts the backlog anew, because many
-// batches can arrive between two polls.
+// Reserve sets aside space for a batch of n events within c's backlog limit, until release is called. It asks the broker for the current
+// backlog, because many batches may have arrived since the last poll.
 func (l *BacklogLimits) Reserve(ctx context.Context, c *flow.Channel, n int64) (release func(), _ error) {
 	reserved := l.addBatch(c.LogName(), n)
 	release = func() { l.addBatch(c.LogName(), -n) }

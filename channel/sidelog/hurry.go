@@ -12,7 +12,7 @@ import (
 //
 //	Dispatcher.TryNow --> count the events in each side log --> Hurry.Ask --> that many events are retried now
 //
-// Only the counted events are retried early. An event that fails again is stored behind them, and waits for its normal backoff.
+// The count keeps an event from being retried early twice. If it fails again, it goes to the end of a log and waits out its backoff.
 
 // Hurry tells the reader of a side log to retry events before they are due. A nil *Hurry requests no early retries.
 type Hurry struct {
@@ -37,7 +37,7 @@ func (h *Hurry) Ask(events int64) {
 	}
 }
 
-// Left reports whether any immediate retries remain.
+// Left reports whether some of the early retries requested by Ask have yet to start.
 func (h *Hurry) Left() bool {
 	if h == nil {
 		return false

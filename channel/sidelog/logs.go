@@ -168,8 +168,8 @@ func (s *Logs) make(ctx context.Context, name string) error {
 // ErrBesideOlderRelease means that side logs are disabled because an older release, which would not read them, may be running.
 var ErrBesideOlderRelease = fmt.Errorf("no event waits in a side log for an hour after a rollback, as an older release may run beside this one: %w", errors.ErrUnsupported)
 
-// Takes returns nil if events can be stored in side logs with the given purpose. It returns ErrBesideOlderRelease for a retry log that
-// Shut has disabled, and otherwise the result of Supported.
+// Takes returns nil if events can be stored in side logs with this name suffix. After Shut(true), it returns ErrBesideOlderRelease for
+// retry logs. Any other error comes from Supported.
 func (s *Logs) Takes(purpose string) error {
 	if s.shut.Load() && strings.HasPrefix(purpose, retryPrefix) {
 		return ErrBesideOlderRelease
@@ -177,7 +177,7 @@ func (s *Logs) Takes(purpose string) error {
 	return s.Supported()
 }
 
-// Shut sets whether events wait in memory instead of in side logs. It reports whether the setting changed.
+// Shut(true) disables the retry side logs, so that events wait for retries in memory. It reports whether the setting changed.
 func (s *Logs) Shut(shut bool) (changed bool) { return s.shut.Swap(shut) != shut }
 
 // IsShut reports whether events wait in memory: see Shut.
@@ -186,7 +186,8 @@ func (s *Logs) IsShut() bool { return s.shut.Load() }
 // carryWait is how long Carry waits for another Carry of the same side log in this process.
 const carryWait = 10 * time.Second
 
-// Carry calls records.Carry on a side log. Calls for the same log are serialized, because concurrent ones would miss records.
+// Carry passes each record of a side log to store, and acks it on success; see records.Carry. Calls for the same log run one at a time,
+// because concurrent ones would miss records.
 func (s *Logs) Carry(ctx context.Context, name string, o records.Options, store func(context.Context, *backend.Delivery) error) error {
 	unlock, err := s.lock(ctx, name)
 	if err != nil {

@@ -53,8 +53,10 @@ const (
 	fetchedWithin = 10 * time.Second
 )
 
-// Add records a waiting event, given when it first became due (since) and when it will be tried next (until). Only the oldest waiting
-// event is ever asked for. So an entry is dropped if an older one waits at least as long, which leaves the list sorted by both times.
+// Add records an event that waits for a retry. since is when it first became due, and until is the time of its next attempt.
+//
+// Callers only ever ask for the oldest waiting event. An event can never be the oldest if an older one is retried no sooner, so Add drops
+// such entries. That leaves the list sorted by both times.
 func (o *Overdue) Add(uid string, since, until time.Time) {
 	w := waits{since, until.Add(fetchedWithin)}
 	o.mu.Lock()
@@ -75,7 +77,7 @@ func (o *Overdue) Add(uid string, since, until time.Time) {
 	o.of[uid] = all
 }
 
-// Read calls Add for a record read from a side log, so that events stored by an earlier process are tracked too.
+// Read tracks a waiting event that was read from a side log. This covers the events that an earlier process stored.
 func (o *Overdue) Read(uid string, rec *backend.Delivery) {
 	if flow.HeaderValue(&rec.Record, sinceHeader) != "" {
 		o.Add(uid, SinceOf(rec), flow.Due(&rec.Record))

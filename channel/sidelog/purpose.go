@@ -20,9 +20,9 @@ const (
 	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds events that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
-	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Both borrow
-	// RetainedPrefix, so that even older releases treat them correctly. Logs with that prefix do not count towards backlogs or quotas, but
-	// do move to a new backend.
+	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. These logs must move
+	// to a new backend with their channel, but must not count towards backlogs or quotas. They use RetainedPrefix, because even older
+	// releases treat logs with that prefix in this way.
 	History   = backend.RetainedPrefix + "history"
 	Lifecycle = backend.RetainedPrefix + "lifecycle"
 
@@ -31,19 +31,19 @@ const (
 	joinPrefix  = "join"
 )
 
-// Name returns the name of a side log of a step.
+// Name returns the full name of the step's side log that ends in purpose, such as "ns/c//<uid>/dead-letters".
 func Name(s *flow.Step, purpose string) string {
 	return backend.SideLog(s.Channel.LogName(), s.UID, purpose)
 }
 
-// IsJoin reports whether a purpose belongs to a join.
+// IsJoin reports whether the side log with this name suffix belongs to a join.
 func IsJoin(purpose string) bool { return strings.HasPrefix(purpose, joinPrefix+"-") }
 
-// IsLater reports whether a purpose is for delayed events.
+// IsLater reports whether the side log with this name suffix holds events that are scheduled for later delivery.
 func IsLater(purpose string) bool { return strings.HasPrefix(purpose, laterPrefix) }
 
-// Queues returns the purpose (name suffix) of the side log where keyed events of an ordered channel wait. Each partition has its
-// own side log, because different processes may read different partitions.
+// Queues returns the name suffix of the side log in which an ordered channel queues its waiting events by key. Each partition has its own
+// side log, because different processes may read different partitions.
 func Queues(partition int) string {
 	if partition == 0 {
 		return retryPrefix + "ordered"
@@ -51,7 +51,7 @@ func Queues(partition int) string {
 	return retryPrefix + strconv.Itoa(partition) + backend.OrderedSuffix
 }
 
-// HasQueues reports whether a side log with this purpose holds the waiting keyed events of an ordered channel; see Queues.
+// HasQueues reports whether purpose is a name suffix that Queues returns.
 func HasQueues(purpose string) bool {
 	return strings.HasPrefix(purpose, retryPrefix) && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }
@@ -105,8 +105,8 @@ func NextPause(left time.Duration) time.Duration {
 	return pause
 }
 
-// Waits reports whether a side log with this name suffix holds waiting events, and their longest pause (0 for no limit). Unknown retry
-// suffixes count, as a later release may add some.
+// Waits reports whether the side log with this name suffix holds retries or delayed events. longest is the longest pause in that log, or 0
+// for no limit. An unknown "retry-" suffix also yields true, because a later release may add new ones.
 func Waits(purpose string) (longest time.Duration, waits bool) {
 	length := strings.TrimPrefix(strings.TrimPrefix(purpose, laterPrefix), retryPrefix)
 	for _, c := range classes {

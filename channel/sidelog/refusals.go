@@ -28,8 +28,8 @@ type refusal struct {
 	at  time.Time
 }
 
-// mayTry allows one retry per refusalPause at creating a side log that the backend has refused. In between, it returns the backend's last
-// error.
+// mayTry returns a nil error if the caller may try to create the side log now. After a failure, it allows one attempt per refusalPause, and
+// returns the last error in between. refused reports whether the last attempt failed.
 func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +44,7 @@ func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	return true, nil
 }
 
-// note records the result of an attempt to create a side log. A missing channel log does not count as a refusal.
+// note records the result of an attempt to create a side log. ErrNotFound is not kept: it means that the channel's own log is missing.
 func (r *refusals) note(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -45,7 +45,8 @@ func (s *Logs) Sources(ctx context.Context, of []records.Group) (all []Source, _
 	return all, nil
 }
 
-// Unsettled yields the group's unacked records in a Source after a position. It yields none if the backend cannot browse them.
+// Unsettled yields the records of a log that its consumer group has not acked, starting after the given position. It yields nothing if the
+// backend cannot browse them.
 func (s *Logs) Unsettled(ctx context.Context, in Source, after backend.Position) iter.Seq2[*backend.Delivery, error] {
 	all := records.All(ctx, s.backend, in.Name, after)
 	if in.Purpose == "" {

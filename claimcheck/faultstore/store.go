@@ -52,8 +52,8 @@ func (s *Store) SetPlan(p Plan) {
 	s.plan, s.down = p, nil
 }
 
-// Down makes every call fail with err, until Down(nil). Unlike a Plan, Down also fails the dispatcher's background polls of
-// "notices-version". Those polls are never counted.
+// Down makes every call fail with err, until Down(nil). That includes the dispatcher's background reads of the object "notices-version",
+// which a Plan never sees and Calls does not count.
 func (s *Store) Down(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

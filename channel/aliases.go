@@ -29,7 +29,7 @@ const (
 	PodLost                = engine.PodLost
 )
 
-// MinWakeShare is the fraction of events that a scaled-to-zero step or revision must receive to be worth starting ahead of time.
+// MinWakeShare limits pre-warming: a scaled-to-zero step or revision is started early only if at least this fraction of events reaches it.
 const MinWakeShare = waking.MinShare
 
 // These types are documented in package [waking].
@@ -164,8 +164,8 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 	return workflows.NewDryRun(c, p, id, input, clock)
 }
 
-// KeepPayloads returns a hook that keeps a record's stored payloads from expiring when the record is copied to another backend. Use it as
-// swapbackend.Config.Copying. The store() function may return nil until the payload store is open.
+// KeepPayloads returns a hook for swapbackend.Config.Copying, which runs when a record is copied to another backend. The hook renews the
+// record's data in the payload store, so that the data does not expire. store() may return nil while the payload store is not open yet.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

@@ -70,7 +70,7 @@ func plain(address string) bool {
 	return true
 }
 
-// A URL path segment with a longer word, or more digits in total, is treated as a possible secret.
+// A URL path segment may be a secret if it has a word of more than longestWord letters, or more than maxDigits digits in total.
 const (
 	longestWord = 16
 	maxDigits   = 3

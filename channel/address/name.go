@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
+// maxCapitals tells names like "sendOrderMail" from random tokens: a path segment with more capital letters is masked.
 const maxCapitals = 4
 
-// Name derives two display names from a step's URL. The first is the abbreviated URL. The second is the path alone, or "" if that makes a
-// poor name. Both mask possible secrets as Display does, but keep camel-case words. For a URL on localhost, local is true and the first
-// name shows the port instead of the host.
+// Name suggests two display names for a step, based on its URL: the URL as Short abbreviates it, and the path alone. The path is "" if it
+// would make a poor name. Name masks possible secrets as Display does, but leaves camel-case words readable. The result "local" reports
+// whether the URL points to localhost.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
@@ -26,7 +26,7 @@ func Name(address string) (short, path string, local bool) {
 	path = strings.Join(parts, "/")
 	ip := net.ParseIP(u.Hostname())
 	short, local = Short(u.Scheme+"://"+u.Host+"/"+path), u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
-	// Do not offer the path as a name if part of it is masked, or if the host is a Kubernetes Service, which makes a better name.
+	// A partly masked path is a poor name. And if the host is a Kubernetes Service, the Service's name is better than any path.
 	if hidden || strings.Contains(u.Host, ".svc") {
 		path = ""
 	}

@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// apiWord matches URL words that are unlikely to be secrets: versions, camel-case words, and numbers too short for a one-time code. To
-// rule out most random strings, a capitalized word needs a vowel near its start.
+// apiWord matches URL words that are unlikely to be secrets, such as "v1beta", "postMessage" and "1042". Numbers of six or more digits
+// could be one-time codes, and do not match. Most random strings fail because each capitalized word needs a vowel near its start.
 var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
 	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
 
-// serialNumber matches "ORD-2026-0001" and "inv_00012345.pdf". A year or leading zeros show that the digits are not random.
+// serialNumber matches IDs that are safe to show, like "ORD-2026-0001" or "inv_00012345.pdf". Secrets rarely have a year or zero padding.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
 // IsAPIName reports whether a URL path segment is safe to show, like "1042", "v1beta" or "chat.postMessage". It allows more than Display
@@ -54,7 +54,7 @@ func TokensOf(address string) (tokens Tokens) {
 	return tokens
 }
 
-// Hide returns data with all tokens masked, without modifying the input. Numeric tokens become nines, so that JSON stays valid.
+// Hide returns data with each token replaced by "xxx...". A number becomes "999...", so that JSON stays valid. The input is not modified.
 func (t Tokens) Hide(data []byte) []byte {
 	const shortestStart = 6
 	for _, token := range t {

@@ -88,8 +88,8 @@ type Log struct {
 	Retention time.Duration
 	// Quiet hints that the log will get few records or none. The backend may defer creating it until the first record.
 	Quiet bool
-	// Groups lists the groups to create with the log, or to add if the log exists. A new log accepts no record until these groups
-	// exist. EnsureGroup can add more later.
+	// Groups lists consumer groups that EnsureLog creates if they are missing. A new log accepts records only after these groups exist, so
+	// they miss nothing. EnsureGroup can add more later.
 	Groups *Groups
 }
 
@@ -104,7 +104,7 @@ type Group struct {
 	Name string
 }
 
-// Groups is a list of groups. Log holds it by pointer, so that Log values stay comparable.
+// Groups is a list of consumer groups. Log.Groups is a pointer because a slice field would prevent comparing Log values with ==.
 type Groups []Group
 
 // All returns the groups, or nil if g is nil.
@@ -166,9 +166,9 @@ type Publisher interface {
 	// ErrClosed.
 	Publish(ctx context.Context, log string, r *Record) error
 
-	// Room returns an error that wraps ErrFull if the log is too full to accept new events from outside. Publish may still
-	// succeed then, because the remaining space is reserved for events that are already in a flow. Room never blocks or looks the
-	// log up at the broker. For a log that it does not know, it reports on the broker as a whole.
+	// Room checks whether the log has space for new events from outside senders. If not, it returns an error that wraps ErrFull. Publish
+	// may still succeed, because some space is reserved for events that are already in a flow. Room never blocks or asks the broker about
+	// the log. If the log is unknown, Room checks the space of the whole broker.
 	Room(log string) error
 }
 
@@ -207,29 +207,29 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest asks for one call of wake() when a record or an error may be ready, replacing any earlier callback. True means that Receive
-	// would block now, and the callback is registered. False means that it will never run: call Receive, which may block. The callback may
-	// run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
+	// Rest registers wake(), to be called once when Receive may have a record or an error. It replaces any earlier callback. If Rest
+	// returns true, nothing is ready yet: wait for wake(). If it returns false, wake() will never run: call Receive, which may block.
+	// wake() may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
 }
 
-// Leader is an optional interface for subscriptions to an Ordered log. It tells a consumer whether it is the group's leader, which
-// receives all records and also reads the side logs. Without this interface, an event with an ordering key cannot wait in a side log. It
-// stays unacked and counts against Options.Window.
+// Leader is an optional interface for subscriptions to an Ordered log. It tells a consumer whether it is the group's leader: the one
+// consumer that receives all records. The leader can move an event that has to wait into a side log, and read it back in order. Without
+// Leader, a waiting event with an ordering key stays unacked, and counts against Options.Window.
 type Leader interface {
 	Subscription
-	// Term returns an ID for this consumer's current period as leader, or 0 if it is not the leader. Even an empty log has a leader.
-	// Whenever another consumer may have received records, Term switches to a never-used ID. Otherwise the same ID can return after a 0,
-	// as it does after a late heartbeat.
+	// Term returns an ID for this consumer's current period as leader, or 0 if it is not the leader. Even an empty log has a leader. If
+	// another consumer may have received records in between, the next period gets a brand-new ID. Otherwise the ID may stay the same:
+	// around a late heartbeat, Term can return 7, then 0, then 7 again.
 	//
-	// Term must not wait for the broker. The bool is false for a wrapper around a subscription that is not a Leader. When a term ends,
-	// ack the remaining records or close the subscription, because unacked records may block the next leader.
+	// Term must not wait for the broker. A wrapper returns known == false if the subscription that it wraps is not a Leader. When a term
+	// ends, ack the remaining records or close the subscription, because unacked records may block the next leader.
 	Term() (term uint64, known bool)
 }
 
-// Giver is an optional Subscription interface for forwarding a record to another consumer in the group. It lets a process start delivering
-// an event before the broker has stored it. Whichever consumer later receives the stored record forwards it to that process. Without
-// Giver, delivery waits until the event is stored.
+// Giver is an optional Subscription interface for forwarding a record to another consumer in the group. To save time, process A may start
+// delivering an event while the broker is still storing it. If the broker then hands the stored record to process B, B forwards it to A.
+// Without Giver, delivery starts only after the event is stored.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is

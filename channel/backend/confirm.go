@@ -4,14 +4,14 @@ import "context"
 
 type confirmKey struct{ sideLogsOnly bool }
 
-// ConfirmEmpty returns a context that makes Lag double-check an "empty" or "not found" result, which may come from a stale replica. Use it
-// if a wrong result would lose or reorder records. The check can cost a write, plus one second if the log still stores acked records.
+// ConfirmEmpty returns a context that makes Lag double-check before it reports a log as empty or missing, because a stale replica can get
+// that wrong. Use it where such a mistake would lose or reorder records. The check may write to the broker. If the log still stores acked
+// records, the check may take one second longer.
 func ConfirmEmpty(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{}, true)
 }
 
-// ConfirmEmptySideLogs is like ConfirmEmpty, but Lag double-checks only side logs. That is cheap enough for polling until a backlog is
-// empty.
+// ConfirmEmptySideLogs is a cheaper ConfirmEmpty, suitable for polling: Lag double-checks side logs, but not main logs.
 func ConfirmEmptySideLogs(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{sideLogsOnly: true}, true)
 }

@@ -72,7 +72,7 @@ func cutPublish(f *fixture) {
 	wg.Wait()
 	mend()
 	f.eventually("Publish after mending", func() error { return b.Publish(f.ctx(), log, record("after")) })
-	// Require only "before" and "after", and tolerate other records: a failed Publish may still have stored its record.
+	// The records "before" and "after" must arrive. Others may arrive too, because a failed Publish may still have stored its record.
 	sub := f.subscribe(watcher, log, "g")
 	missing := map[string]bool{"before": true, "after": true}
 	for len(missing) > 0 {

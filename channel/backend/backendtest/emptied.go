@@ -149,7 +149,7 @@ func emptiedAfterDelete(f *fixture) {
 	wantSet(f, "from the log made anew", c.unique(), []string{"after", "fresh"})
 }
 
-// emptiedSideLog checks that a process that only reads a side log sees it again after another process has recreated it.
+// emptiedSideLog wipes the broker, and lets a second process recreate a side log. The first process must be able to browse the new log.
 func emptiedSideLog(f *fixture) {
 	f.needEmpty()
 	reader, ok := f.sideKeeper().(backend.Browser)

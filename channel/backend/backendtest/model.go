@@ -238,8 +238,8 @@ func (m *model) settle(s *modelMember) {
 	}
 }
 
-// unsettle tells the model that records acked on conn may be redelivered, because conn is about to be killed. This includes closed
-// subscriptions, since Close does not wait for acks to reach the broker.
+// unsettle is called before conn is killed, which may lose its acks. It tells the model that all records acked on conn may be redelivered.
+// That holds even if their subscription is closed, because Close does not wait for acks to reach the broker.
 func (m *model) unsettle(conn backend.Backend) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Partitions wraps newHarness so that the suite uses a partition (see backend.Partition) in place of each log. A partition must
-// behave like any other log.
+// Partitions makes the suite test partitions instead of ordinary logs. Each partition of a log is stored as a log of its own (see
+// backend.Partition), and must pass the same tests.
 func Partitions(newHarness func(t testing.TB) Harness) func(t testing.TB) Harness {
 	return func(t testing.TB) Harness {
 		h := newHarness(t)
@@ -25,7 +25,7 @@ func Partitions(newHarness func(t testing.TB) Harness) func(t testing.TB) Harnes
 	}
 }
 
-// partition redirects the calls for a log to one of its partitions.
+// partition wraps a backend, so that a call for log X goes to partition 3 of X instead.
 type partition struct{ backend.Backend }
 
 func partitionOf(log string) string { return backend.Partition(log, 3) }
@@ -70,6 +70,6 @@ func (p *partition) Subscribe(ctx context.Context, log, group string, o backend.
 	return s, err
 }
 
-// withoutTerm hides a subscription's Leader interface, to skip the leader tests for partitions. Those tests need a stable leader, but load
-// balancing may move a partition at any time.
+// withoutTerm hides a subscription's Term method, so that the suite skips the backend.Leader tests. Those tests need a stable leader, but
+// load balancing may give a partition a new leader at any time.
 type withoutTerm struct{ backend.Rester }

@@ -26,7 +26,8 @@ func (f *fixture) remover() backend.Remover {
 	b, ok := f.sideKeeper().(backend.Remover)
 	if ok {
 		_, err := b.DeleteIf(f.ctx(), newName(), func([]string) (bool, error) { return false, errors.ErrUnsupported })
-		// Detect a wrapper whose inner backend lacks DeleteIf. Only such a wrapper runs the callback for a log that does not exist.
+		// A wrapper may have DeleteIf even if the backend inside does not. Its fallback always runs our callback, and so returns our error.
+		// A real DeleteIf skips the callback, because the log does not exist.
 		ok = !errors.Is(err, errors.ErrUnsupported)
 	}
 	if !ok {
@@ -35,8 +36,8 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf calls b.DeleteIf with a callback that runs meanwhile() and returns the given "drained" value. It checks that the result is
-// wantGone.
+// deleteIf calls b.DeleteIf, and checks that the result is wantGone. When DeleteIf asks whether the log is drained, deleteIf runs
+// meanwhile(), and then answers with the argument "drained".
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {
@@ -185,8 +186,7 @@ func fenceAmidPublishing(f *fixture) {
 		for _, name := range []string{log, side} {
 			lag, err := b.Lag(ctx, name, "g")
 			f.must("Lag", err)
-			// Recount a nonzero backlog by reading the records, because JetStream's count may briefly be too low. A count of 0 is
-			// exact.
+			// JetStream may briefly report too low a backlog, so count the stored records too. A reported 0 is always correct.
 			if lag.Records > 0 {
 				counted += max(lag.Records, f.storedBefore(b, name, fenced))
 			}

@@ -36,7 +36,7 @@ func sealRefuses(f *fixture) {
 	f.ack(sub, first)
 	f.ack(sub, f.receive(sub))
 	f.wantLag(b, log, "g", 0)
-	// A sealed (read-only) log must still accept new groups. Resuming a channel's migration to another backend depends on that.
+	// A sealed (read-only) log must still accept new groups. Otherwise an interrupted migration to another backend could not resume.
 	f.ensureGroups(b, log, "later")
 	f.wantLag(b, log, "later", 0)
 	f.must("DeleteLog", b.DeleteLog(f.ctx(), log))

@@ -30,7 +30,7 @@ func unackedAfterClose(f *fixture) {
 		log := f.log(b, ordered, "g")
 		want := ids("r", 10)
 		f.publish(b, log, want...)
-		// Subscribe three times, receive 0, 4 and 8 records, and close without acking. The case of 0 covers prefetched records.
+		// Close three subscriptions without acking, after receiving 0, 4 and 8 records. Even the first may have prefetched records.
 		for n := range 3 {
 			sub := f.subscribe(b, log, "g")
 			f.receiveN(sub, 4*n)

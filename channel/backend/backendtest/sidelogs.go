@@ -139,8 +139,8 @@ func sideLogBeforeGroup(f *fixture) {
 	}
 }
 
-// sideLogWithoutGroup checks that a side log works if its creator dies before creating the consumer group. Other processes see that the
-// log exists, and so skip EnsureGroup too.
+// sideLogWithoutGroup simulates a process that creates a side log, and dies before it calls EnsureGroup. Other processes see that the log
+// exists, so they do not call EnsureGroup either. The log must work anyway.
 func sideLogWithoutGroup(f *fixture) {
 	b, other := f.sideKeeper(), f.sideKeeper()
 	name := backend.SideLog(f.log(b, false, "g"), "g", "retry")
@@ -152,8 +152,8 @@ func sideLogWithoutGroup(f *fixture) {
 	}
 }
 
-// sideLogOrder checks that an ordered side log delivers in publish order, even across keys. A process can then publish a marker, and knows
-// that it has caught up when the marker arrives.
+// sideLogOrder checks that an ordered side log delivers in publish order, even across keys. Readers rely on this to tell when they have
+// caught up: they publish a marker record, and wait until it arrives.
 func sideLogOrder(f *fixture) {
 	b := f.sideKeeper()
 	name := backend.SideLog(f.log(b, true, "g"), "g", "retry"+backend.OrderedSuffix)

@@ -11,7 +11,7 @@ import (
 // Op is an operation of a backend or of one of its subscriptions.
 type Op int
 
-// The operations. CloseSubscription is Subscription.Close.
+// Each Op stands for the method of the same name. CloseSubscription stands for Subscription.Close.
 const (
 	EnsureLog Op = iota
 	DeleteLog

@@ -207,8 +207,8 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and consumer groups of a log that the catalog already lists as deleted, perhaps by a process that then
-// died. It writes no new deletion record, which could hit a newer log of the same name.
+// finishDeletion deletes the topics and consumer groups of a log that the catalog marks as deleted. The process that marked it may have
+// died before cleaning up. Do not mark the log again here: that could delete a new log with the same name.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -279,8 +279,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	// A new group normally starts at the end of the log. A side log's own group must not miss any record, so it starts at the beginning
-	// (nil).
+	// A new group normally starts at the end of the log. But a side log is created for one group, which must get all its records. For that
+	// group, leave starts nil, which means the beginning.
 	var starts []int64
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {
@@ -290,8 +290,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup looks up a log and one of its consumer groups in the up-to-date catalog. It also repairs a side log whose creator died before
-// adding the consumer group. Such a log may already hold records from other processes, so findGroup adds the group.
+// findGroup looks up a log and one of its consumer groups in the up-to-date catalog. A side log can lack its group, if its creator died
+// halfway. findGroup then adds the group, because other processes may already have published to the log.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
 	if l != nil && !l.Made && l.ownGroup() == name { // a side log counts as missing until a Publish has created its topic

@@ -19,8 +19,8 @@ import (
 //	                                     ^    |           \    \--> remote member: offsets, sent
 //	                                acks-/    \--> commits             through the fleet topic
 //
-// Local members are preferred, because delivering to them needs no message. All records of an Ordered log go to one member, until
-// that member leaves or another process becomes the leader. localGroup.mu guards all fields.
+// Consumers in this process are preferred, because reaching the others takes a message through Kafka. All records of an Ordered log go to
+// one consumer, until that consumer leaves or another process becomes the leader. localGroup.mu guards all fields.
 type assigner struct {
 	group *localGroup
 	stage stage
@@ -39,8 +39,8 @@ type assigner struct {
 	dirty, committing bool
 	committed         chan struct{} // closed when the commit in flight ends
 	waiters           []chan error  // notified once all acks received so far are committed
-	// These are offsets in the coordination topic, through which other processes send us their acks. We have read their acks up to
-	// acksRead, and have reported them as committed up to "confirmed".
+	// Other processes send us their acks through the coordination topic. acksRead is the offset there of the last ack message that we have
+	// read. "confirmed" is the offset up to which we have told the senders that their acks are committed.
 	acksRead, confirmed int64
 	last                time.Time // time of the last commit
 
@@ -127,8 +127,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// Apply the acks from startup before the other processes' lists of unacked records. A list may be older than an ack. In the opposite
-	// order, we would wait forever for that record to be acked again.
+	// During startup we queued acks, and other processes' lists of unacked records. Apply the acks first. An outdated list may name a
+	// record that is acked by now, and we would otherwise wait forever for a second ack.
 	for _, p := range a.early {
 		a.settle(p)
 	}
@@ -179,8 +179,8 @@ func (a *assigner) cursor(p recordID) *cursor {
 	return a.cursors[p.partition]
 }
 
-// hold marks a record as already delivered, because the group's previous leader gave it to a consumer. It returns false if the
-// record is already acked, or too far ahead to be tracked.
+// hold keeps a record from being assigned twice, when a consumer still has it from the group's previous leader. It returns false if the
+// record is already acked, or is at least spanLimit offsets past the oldest unacked record.
 func (a *assigner) hold(p recordID) bool {
 	c := a.cursor(p)
 	if c == nil || p.offset >= c.tracker.base+spanLimit || c.tracker.of(p.offset) == settled {
@@ -329,7 +329,7 @@ func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 	}
 }
 
-// confirm tells the other processes that their acks are committed. This covers their ack messages up to the given offset.
+// confirm tells the other processes that we have committed the acks they sent, up to the given offset of the coordination topic.
 func (a *assigner) confirm(upto int64) {
 	if upto > a.confirmed && a.stage == active {
 		a.confirmed = upto
@@ -419,7 +419,7 @@ func (a *assigner) pickOwner() recipient {
 	return next
 }
 
-// termOf implements backend.Leader.Term for m. It returns 0 unless m is the one consumer that receives all records.
+// termOf implements backend.Leader.Term for m. An Ordered log delivers to only one consumer; termOf returns 0 for all others.
 func (a *assigner) termOf(m *member) uint64 {
 	if a.stage != active || a.leaving || a.pickOwner() != recipient(m) {
 		return 0
@@ -427,7 +427,7 @@ func (a *assigner) termOf(m *member) uint64 {
 	return a.term
 }
 
-// update tells the fetchers which records to read now.
+// update starts or pauses fetching for each partition, depending on how full the buffers are.
 func (a *assigner) update() {
 	if a.stage != active {
 		return

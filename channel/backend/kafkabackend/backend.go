@@ -260,8 +260,8 @@ func (b *Backend) endGroups(ids []string, why error) {
 	}
 }
 
-// goneAfter is how long Kafka must report a topic as unknown before we ask all brokers to confirm that it was deleted. A starting or
-// lagging broker may not know all topics yet. The wait restarts if the broker does not even know our catalog topic.
+// goneAfter is how long a topic must stay unknown before we suspect that it was deleted, and ask all brokers. We wait because a starting or
+// lagging broker may not know all topics yet. If our catalog topic is unknown too, the broker is not ready, and the wait restarts.
 const goneAfter = 3 * time.Second
 
 // locate returns the broker that leads a partition, retrying indefinitely. It gives up and returns nil if over() is true, the

@@ -12,18 +12,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// catalog decides which logs and groups exist. It is a compacted topic with one partition. Every process follows that topic, so
-// all see the same changes in the same order.
+// catalog is the list of all logs and groups. It is stored in a compacted topic with one partition. Every process reads that topic, so all
+// see the same changes in the same order. Here, processes A and B both try to create log X:
 //
 //	claim of log X, by A  ---> [ ... | X/A | X/B | delete X | ... ]
 //	claim of log X, by B  ------------------^
 //	                            X/A came first: it is log X for all, until
 //	                            "delete X"; X/B never is.
 //
-// Kafka has no compare-and-set, and none is needed. To create a log, a process appends an entry called a claim. The claim with
-// the lowest offset wins, and a deletion invalidates all claims before it. Each claim has its own key, so that compaction cannot
-// replace the winner with a later claim. When a claim is updated, for example to seal the log, it keeps its original offset in
-// Birth. The groups of a log work the same way.
+// To create a log, a process appends an entry, called a claim. If several processes do so, the lowest offset wins, so no compare-and-set is
+// needed. A deletion cancels all claims before it. Each claim has its own key, so that compaction cannot replace the winner with a later
+// claim. An update appends the claim again, with its original offset in Birth, so that it still wins. Groups work the same way.
 type catalog struct {
 	c      *transport.Cluster
 	life   context.Context // ends with the backend
@@ -42,8 +41,8 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once Kafka has lost the newest records of the catalog topic. Offsets that we saved earlier, such as logEntry.Birth,
-	// may then lie beyond the topic's end.
+	// truncated is set once Kafka has lost the newest records of the catalog topic. An offset stored before the loss, such as
+	// logEntry.Birth, may then point past the end of the topic.
 	truncated bool
 	makers    makers
 }
@@ -82,11 +81,11 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
 	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence identifies the DeleteIf call that is temporarily blocking writes to the log, or is "". StaysSealed keeps writes blocked after
-	// that call, for a log that is also permanently sealed.
+	// Fence is set, to a random ID, while DeleteIf blocks writes to the log. DeleteIf also sets Sealed. StaysSealed holds the permanent
+	// value of Sealed, which is restored if the deletion is aborted.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
-	// Reopened is when Fence was last cleared.
+	// Reopened is when writes were last unblocked after an aborted DeleteIf.
 	Reopened time.Time `json:"reopened,omitzero"`
 
 	birth  int64
@@ -216,8 +215,8 @@ func (k *catalog) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// alive returns the IDs of the consumer groups that could disappear when a catalog record is applied. The arguments are the record's
-// parsed key.
+// alive returns the IDs of the existing consumer groups that a catalog record can affect, given the record's parsed key. The caller
+// compares the results before and after applying the record, to find the groups that were deleted.
 func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -323,7 +322,7 @@ func (k *catalog) applyGroup(offset int64, incarnation, name, id string, w *tran
 	}
 }
 
-// applyDeletion handles a catalog record that deletes a log or group. It removes and returns the entries created before that record.
+// applyDeletion applies the deletion of a log or group. It removes from c all entries that are older than the deletion, and returns them.
 func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (ended []E) {
 	if w.Null {
 		c.marker = nil
@@ -355,7 +354,7 @@ func (k *catalog) lookup(name string) (*logEntry, bool) {
 	return k.lookupLocked(name)
 }
 
-// sameLog returns the current version of e. It fails if the log was deleted, even if a new log has the same name.
+// sameLog returns the latest catalog entry of the log that e describes. It fails if that log was deleted, even if it was then recreated.
 func (k *catalog) sameLog(e *logEntry) (*logEntry, error) {
 	now, ok := k.lookup(string(e.Name))
 	if !ok || now.Incarnation != e.Incarnation {

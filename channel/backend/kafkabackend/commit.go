@@ -25,7 +25,7 @@ func (a *assigner) markDirty() {
 	a.group.b.commits.Add(a)
 }
 
-// commit commits the positions that have changed. It runs in the Backend.commits batcher.
+// commit commits the offsets of the partitions that have new acks. The Backend.commits batcher calls it.
 func (a *assigner) commit() {
 	g := a.group
 	g.mu.Lock()
@@ -61,7 +61,7 @@ func (a *assigner) commit() {
 	}
 }
 
-// changed returns the positions that are to be committed, and marks them as clean.
+// changed returns the acked offsets of each partition that needs a commit, and clears the dirty flags.
 func (a *assigner) changed() map[int32]position {
 	at := make(map[int32]position)
 	for i, c := range a.cursors {

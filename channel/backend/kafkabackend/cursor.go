@@ -271,7 +271,7 @@ func (c *cursor) add(w *transport.Record, redelivered bool) {
 	c.assigner.buffered += e.size
 }
 
-// settleGap marks the offsets in [from, to) as acked. They hold nothing to deliver, so no consumer would ever ack them.
+// settleGap acks the offsets in [from, to), which no consumer will ever see, such as transaction markers and aborted records.
 func (c *cursor) settleGap(from, to int64) {
 	for o := from; o < to; o++ {
 		if c.tracker.set(o, settled) {

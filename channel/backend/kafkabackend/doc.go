@@ -46,22 +46,23 @@
 //
 // # Decisions
 //
-//   - Topic names include the log's incarnation, because older brokers have no topic IDs. A new ID of the catalog topic shows
-//     that a broker has lost its data (Kafka 3.1 and later).
+//   - Topic names include the log's random ID, because older brokers have no topic IDs. On Kafka 3.1 and later, we notice that a broker has
+//     lost its data when the catalog topic's ID changes.
 //   - Catalog changes are batched, because a broker handles one batch per partition at a time, and 5,000 logs need 15,000
 //     changes.
-//   - A side log's catalog entry (its claim) names its log and group. The record that deletes either one therefore deletes the
-//     side log too, even if an older release writes that record.
+//   - A side log's catalog entry names the main log and the group that it belongs to. Deleting either of them therefore deletes the side
+//     log too, even if an older release does the deleting.
 //   - Per-log retention and replicas are in a separate catalog record, which older releases ignore. Other topic settings are
 //     corrected only if they retain too little, because lowering them would delete records.
 //   - Logs created before Config.Settled existed keep their acked records unless that setting is given.
-//   - A plain offset commit has no generation, so the committing process is fenced instead. A commit takes precedence over a
-//     position saved in the catalog, because it is newer or was rewound on purpose.
+//   - We do not use Kafka's group membership, so Kafka cannot reject a former leader's commit. Instead, a process stops committing when its
+//     heartbeats are overdue.
+//   - A committed offset wins over its backup in the catalog, because the commit is newer or was rewound on purpose.
 //   - A channel's partitions are separate logs, not Kafka partitions with one leader each. Such leaders would need new messages
 //     between processes, which older releases could not read during an upgrade.
 //   - Requests are limited to 1,000,000 bytes, because Event Hubs closes the connection above 1,046,528. A connection is replaced
 //     after four fifths of its login's lifetime.
-//   - The catalog has no compare-and-set, so DeleteIf checks its fence just before it writes the deletion. If the process stalls
-//     in between, while another one lifts the fence and publishes a record, that record is lost.
+//   - Just before DeleteIf deletes a log, it checks that writes are still blocked. The two steps are not atomic, because the catalog has no
+//     compare-and-set. If another process unblocks the log and publishes a record in between, that record is lost.
 //   - A topic counts as deleted only after it has been unknown for 3 s, because a starting broker knows no topics for a while.
 package kafkabackend

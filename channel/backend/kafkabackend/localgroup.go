@@ -114,8 +114,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	// A leader without subscriptions stays only to avoid losing acks that arrived while its assigner was starting. An assigner that has
-	// started commits its acks even after we leave.
+	// We have no subscriptions left, so we stay only if leaving would lose acks. If we lead, that can happen only while our assigner is
+	// still starting. Once started, the assigner commits its acks even if we leave.
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
@@ -129,14 +129,14 @@ func (g *localGroup) removeIfIdle() {
 	}
 }
 
-// review joins or leaves the consumer group, depending on whether this process still needs it. The caller must hold peers.mu.
+// review joins the group if this process has subscriptions, and leaves once its work there is done. The caller must hold peers.mu.
 func (g *localGroup) review() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.act(0)
 }
 
-// declared reports whether this process has told its peers that it is in the group, and may lead it. The caller must hold peers.mu.
+// declared returns what we have told our peers: whether we are in the group, and whether we can lead it. The caller must hold peers.mu.
 func (g *localGroup) declared() (member, mayLead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -172,8 +172,8 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	// Unblock the goroutine that is waiting to leave the group. If our exit message is already queued, the code that sends it will do the
-	// unblocking.
+	// A closing subscription may be waiting on g.exited, so wake it. Skip this if our msgExit is already queued, because the code that
+	// sends the message signals g.exited too.
 	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}
@@ -203,7 +203,7 @@ func (g *localGroup) retire() {
 	a := g.assigner
 	g.assigner, g.grants = nil, nil
 	if a.stage == expecting || a.stage == loading {
-		// This process lost the leadership before it finished taking over. Forward the acks received so far to the next leader.
+		// We lost the leadership while still starting up, so we cannot commit the acks that we received. Pass them to the next leader.
 		if len(a.early) > 0 {
 			g.acks = map[uint64]map[int32][]int64{0: byPartition(a.early)}
 		}
@@ -344,8 +344,8 @@ func (g *localGroup) flush() {
 	g.confirm = 0
 }
 
-// flushAcks sends the queued acks to the group's leader. Call it before sending any other message: the leader must see a record's ack
-// before that record disappears from our reports of unacked records. The caller must hold peers.mu and g.mu.
+// flushAcks sends the queued acks to the group's leader. Call it before sending any other message. Otherwise the leader could learn that we
+// no longer have a record before it learns that we acked the record. The caller must hold peers.mu and g.mu.
 func (g *localGroup) flushAcks() {
 	for id, offsets := range g.acks {
 		g.sendAck(unconfirmed{member: id, offsets: offsets})
@@ -374,7 +374,7 @@ func (g *localGroup) repeatAcks() {
 	}
 }
 
-// keepAcks is called when this process becomes the group's leader. It takes over our own acks that the previous leader never confirmed.
+// keepAcks is called when we become the group's leader. The old leader may not have committed our acks, so our own assigner gets them.
 func (g *localGroup) keepAcks() {
 	for _, u := range g.unconfirmed {
 		g.assigner.early = appendRecordIDs(g.assigner.early, u.offsets)
@@ -473,5 +473,4 @@ func (g *localGroup) end(why error) {
 	g.removeIfIdle()
 }
 
-// errDeleted is the reason when a log or group was deleted.
 var errDeleted = fmt.Errorf("deleted: %w", backend.ErrNotFound)

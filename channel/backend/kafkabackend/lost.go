@@ -17,11 +17,11 @@ import (
 //	log is not in catalog    ErrLost, until EnsureLog has made the log
 //	catalog lost records     all known logs are kept, and written back: see purged.go
 //
-// A topic's id tells whether the topic was replaced by another one with the same name.
+// We notice that a topic was deleted and recreated because Kafka gives it a new topic ID.
 
 var errLost = fmt.Errorf("the broker has lost it: %w", backend.ErrLost)
 
-// remakeOwnTopics recreates the catalog and fleet topics if they are missing.
+// remakeOwnTopics recreates Sidestep's two internal topics, the catalog and the coordination topic, if they are missing.
 func (b *Backend) remakeOwnTopics() {
 	ctx, cancel := context.WithTimeout(b.life, b.config.RequestTimeout)
 	defer cancel()
@@ -62,8 +62,9 @@ func (k *catalog) forgetAll() (logs int, groups []string) {
 	return logs, slices.Collect(maps.Keys(ids))
 }
 
-// forgetDeletions forgets the offsets at which logs and groups were deleted. It is called when the catalog topic has lost its
-// last records. The topic then reuses their offsets, so a new entry could seem older than a remembered deletion, and be ignored.
+// forgetDeletions is called when the catalog topic has lost its newest records, so that Kafka will reuse their offsets. Suppose we saw a
+// log deleted at offset 100, and it is now recreated at offset 95. The new log would count as deleted. To prevent that, forgetDeletions
+// clears the offsets of all deletions.
 func (k *catalog) forgetDeletions() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -79,7 +80,7 @@ func (k *catalog) forgetDeletions() {
 	}
 }
 
-// missing returns the error for a log that is not in the catalog.
+// missing returns the error for a log that is not in the catalog: ErrLost if Kafka has lost the log, and ErrNotFound otherwise.
 func (k *catalog) missing(name string) error {
 	if k.isLost(name) {
 		return lostLog(name)
@@ -89,7 +90,7 @@ func (k *catalog) missing(name string) error {
 
 func lostLog(name string) error { return fmt.Errorf("log %q: %w", name, errLost) }
 
-// deletedMeanwhile returns the error for a log or group that was in the catalog a moment ago.
+// deletedMeanwhile returns the error for a log or group that vanished from the catalog in the middle of an operation.
 func (k *catalog) deletedMeanwhile(log string) error {
 	if k.isLost(log) {
 		return errLost
@@ -116,7 +117,7 @@ func (k *catalog) unlessLost(name string, do func() error) error {
 	return err
 }
 
-// found clears a log's "lost" flag after the log was recreated. If Kafka has already lost the new log too, the flag stays.
+// found is called after a lost log was recreated as e. It stops ErrLost for that log, unless e has already vanished from the catalog too.
 func (k *catalog) found(e *logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

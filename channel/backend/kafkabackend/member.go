@@ -27,7 +27,7 @@ type member struct {
 	closed  chan struct{}
 }
 
-// hold is an unacked record that is assigned to the subscription m. It serves as Delivery.Token.
+// hold tracks a record from its assignment to a subscription until its ack. It is stored in Delivery.Token.
 type hold struct {
 	m *member
 	recordID
@@ -48,7 +48,7 @@ func (m *member) capacity() int {
 	return m.window - len(m.held)
 }
 
-// give queues a record.
+// give assigns a record to this subscription, and queues it for Receive.
 func (m *member) give(p recordID, d *backend.Delivery, size int) {
 	h := &hold{m: m, recordID: p, delivery: d, size: size}
 	d.Token = h
@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. Delivery pauses while this process's heartbeats are overdue, and nothing calls wake() when that pause
-// ends. So during the pause, Rest returns false, which makes the caller block in Receive instead.
+// Rest implements backend.Rester. It returns false while our heartbeats are overdue, so that the caller blocks in Receive. Delivery is
+// paused during that time, and nothing would call wake() when it resumes.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()

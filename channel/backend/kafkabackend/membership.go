@@ -9,19 +9,18 @@ import (
 	"time"
 )
 
-// membership is the state machine that tracks which processes (peers) are alive, and which groups they are in. Its only input is
-// the fleet topic. It has no clock and does no I/O, so all processes that have read the same messages agree at every offset.
+// membership tracks which processes (peers) are alive, and which groups they are in. Its only input is the fleet topic, through which the
+// processes coordinate. It has no clock and does no I/O, so all processes reach the same state at each offset. With peers J and P:
 //
 //	join J  enter J {g1}  enter P {g1}  beat P  beat J  ...  expel J   exit P {g1}
 //	        J leads g1    the members of g1 are J, P; one of them        nobody does
 //	                      leads: the highest hash(peer, group); see also partitions.go
 //
-// A joining process cannot read messages that have expired, so every peer answers a join by announcing its groups. An
-// announcement is a complete snapshot at its offset, and needs no earlier history. A group's previous leader is not recorded
-// here: a new leader asks the members instead (see role).
+// Old messages expire, so a joining process cannot rebuild this state from the topic. Instead, every peer answers a join with an
+// announcement: the full list of its groups. A group's previous leader is not recorded here; a new leader asks the members (see role).
 //
-// A peer must send heartbeats, an announcement to each joining peer, and a hello to each new leader. The recipient waits until
-// the message arrives or the sender leaves, and expels the sender if that takes too long.
+// A peer must send heartbeats, its list of groups to each joining peer, and its list of unacked records to each new leader. The recipient
+// waits until the message arrives or the peer leaves. If that takes too long, the recipient expels the peer.
 type membership struct {
 	to      membershipListener
 	ackWait time.Duration
@@ -46,7 +45,7 @@ type membershipListener interface {
 	announcement() message
 	// changed is called when a group's members have changed.
 	changed(g string, c change)
-	// heard is called with messages between a group's leader and its members.
+	// heard is called for each message between a group's leader and its members, such as an ack or a record assignment.
 	heard(from string, m *message)
 	// ownBeatRead is called when this process has read one of its own heartbeats.
 	ownBeatRead()
@@ -67,7 +66,7 @@ type peer struct {
 	groups       map[string]bool
 }
 
-// change describes a change to the processes in a group. One of entered, resigned and exited is set, to the process's ID.
+// change says that a process has entered a group, resigned as its leader, or exited. The matching field holds the process's ID.
 type change struct {
 	entered, resigned, exited string
 	leader                    string
@@ -86,7 +85,7 @@ const (
 	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower message is ignored: it
 	// may be a delayed duplicate, which would bring back a peer that has left since.
 	maxJoinAge = 2
-	// expelAnyway, used as message.Upto, forces a peer's removal. Normally a peer is spared if it has sent a message after offset Upto.
+	// expelAnyway is a value for message.Upto that expels a peer even if it is still sending messages (see membership.expel).
 	expelAnyway = math.MaxInt64
 )
 
@@ -108,13 +107,13 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// We may have skipped our own join message, so rejoin under a new ID. The old ID stays in the peer list until we read the message that
-	// removes it.
+	// Our own join message may be among the deleted ones. So act as if we had been expelled, and join again under a new ID. Our old ID
+	// stays in the peer list until a later message removes it.
 	r.admitted = false
 	r.to.expelled()
 }
 
-// apply processes one record of the fleet topic.
+// apply processes one record of the coordination topic. The argument "at" is the record's timestamp, in milliseconds.
 func (r *membership) apply(offset, at int64, e *envelope) {
 	r.applied, r.clock = offset, at
 	_, over := r.ended[e.From] // the sender was removed: either it has not noticed yet, or this is a late duplicate
@@ -149,8 +148,9 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 }
 
-// expulsions handles messages from a peer that was already removed. Only its requests to expel others still count. A joining process does
-// not know of the removal and obeys those requests, so all processes must, or their peer lists would differ.
+// expulsions handles messages from a peer that was already removed. It obeys requests to expel other peers, and ignores the rest. A process
+// that is just joining does not know that the sender was removed, so it obeys these requests. We must do the same, or our peer lists would
+// differ.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -177,9 +177,10 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer, and removes peers that have long been silent. All processes must agree on the peer list, and the newcomer cannot know
-// the silent peers, because it reads only recent messages. While this process is itself still joining, it removes nobody: it cannot yet
-// tell a real join from a late duplicate.
+// join adds a peer. The newcomer reads only recent messages, so it will not know of peers that have long been silent. All processes must
+// agree on the peer list, so join removes those silent peers.
+//
+// Until we have read our own join message, we remove nobody, because we cannot yet tell a real join from a late duplicate.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
 		r.add(id, instance)
@@ -195,8 +196,7 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// We have read back our own join message, so we now know all live peers. We started far enough back in the topic to see a message
-		// from each.
+		// This is our own join message. We began reading far enough back to hear from every live peer, so our peer list is now complete.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {
@@ -261,8 +261,8 @@ func (r *membership) announced(p *peer, m *message) {
 	r.admitIfComplete()
 }
 
-// countMissedBeats is called for each of our own heartbeats. It expels peers that have been silent for too long, or whose
-// announcement is overdue.
+// countMissedBeats is called for each of our own heartbeats. It expels peers that have been silent for too long. It also expels peers that
+// take too long to tell us which groups they are in.
 func (r *membership) countMissedBeats() {
 	for id, p := range r.peers {
 		if id == r.me {

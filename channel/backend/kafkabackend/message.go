@@ -141,7 +141,7 @@ func (ps *peers) transmitAs(me string, m []message) error {
 	}
 }
 
-// maxEnvelopeBytes is the approximate size limit of a fleet topic record. A single message may exceed it.
+// maxEnvelopeBytes roughly limits a batch of messages to the other processes. A single large message may exceed it.
 const maxEnvelopeBytes = 256 << 10
 
 // messagesSize returns the approximate size of messages in bytes.

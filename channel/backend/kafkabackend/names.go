@@ -68,7 +68,7 @@ func fit(s string) string {
 // newID returns a unique ID for a log, group or process: 26 random letters and digits.
 func newID() string { return strings.ToLower(rand.Text()) }
 
-// groupOf returns the name of the Kafka consumer group that stores g's positions. The name includes the subscription's UID.
+// groupOf returns the name of the Kafka consumer group under which g's offsets are committed. g.Group is the subscription's UID.
 func (b *Backend) groupOf(g *groupEntry) string {
 	return b.config.Prefix + "." + g.Group + "." + g.ID
 }

@@ -98,7 +98,7 @@ func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n i
 	return at, err
 }
 
-// takePosition copies p's committed position into the given slice. It returns false if p has no committed position.
+// takePosition decodes one partition of an OffsetFetch response into at[partition]. It returns false if no offset was committed.
 func (b *Backend) takePosition(at []position, p *offsetfetch.ResponsePartition, group string) bool {
 	i := int(p.PartitionIndex)
 	if p.CommittedOffset < 0 || i < 0 || i >= len(at) {

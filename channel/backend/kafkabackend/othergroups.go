@@ -45,9 +45,11 @@ type otherGroup struct {
 	kind        string // the group's protocol type
 }
 
-// limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. It lowers each partition's
-// deletion offset in the map to the slowest group's position. If a position is unknown, it removes the partition from the map. It returns
-// the topics blocked by an unknown position or an abandoned share group, and the first cause.
+// limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. The map "upto" says up to which
+// offset we plan to delete in each partition. Each offset is lowered to that of the slowest group. If a group's offset is unknown, the
+// partition is removed from the map.
+//
+// The results are the topics whose cleanup is stuck, and the first reason: an unknown offset, or a share group that nobody uses.
 func (b *Backend) limitByOtherGroups(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	unsure = make(map[string]bool)
 	others, err := b.otherGroups(ctx)
@@ -112,7 +114,7 @@ func isOurGroup(prefix, group string) bool {
 	return len(id) == len(newID()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
 }
 
-// limit does the work of limitByOtherGroups for one group.
+// limit lowers the deletion offsets in "upto", so that records which g has not read are kept. See limitByOtherGroups.
 func (g *otherGroup) limit(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	at, why := g.positions(ctx)
 	has := make(map[string]bool) // topics in which the group has a position
@@ -245,8 +247,8 @@ func (g *otherGroup) describeNewer(ctx context.Context) ([]byte, error) {
 	description, err := g.coordinator.DescribeGroup(ctx, describeRequests[g.kind], g.id)
 	switch {
 	case errors.Is(err, transport.ErrNoSuchRequest), errors.Is(err, kafka.GroupIdNotFound):
-		// Both errors mean that the group was just deleted. A broker too old for this request has only classic groups, and the classic
-		// lookup already found nothing.
+		// The classic request did not find the group either, so the group was just deleted. This also holds for ErrNoSuchRequest: a broker
+		// that old has only classic groups.
 		return nil, nil
 	case errors.Is(err, kafka.TopicAuthorizationFailed):
 		return nil, errTopicsHidden

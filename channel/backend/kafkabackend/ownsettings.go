@@ -92,8 +92,8 @@ func (b *Backend) replicasOf(log string) int {
 	return cmp.Or(b.catalog.ownOf(log).Replicas, b.config.Replicas)
 }
 
-// rulesOf returns the settings that a log's topic must have. The default retention is only a minimum, but a retention that the user set
-// for this log must match exactly.
+// rulesOf returns the settings that a log's topic must have. Normally the topic may keep records for longer than Config.Retention. If the
+// user has set a retention for this log, the topic must have exactly that value.
 func (b *Backend) rulesOf(log string) []rule {
 	own := b.catalog.ownOf(log).Retention
 	if own == 0 {

@@ -9,16 +9,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Leadership of a log's partitions (see backend.Partition) should be spread evenly over the processes, which hashing does not
-// achieve for only a dozen partitions. So the group ID of a partition contains the group ID of partition 0 and the partition
-// number. The processes lead the partitions round-robin, in the order of their ranks in partition 0:
+// Each process should lead an equal share of a log's partitions (see backend.Partition). Leaders are normally chosen by a hash (see rank),
+// but that is uneven for only a dozen partitions. So we sort the processes by their hash for partition 0, and deal out the partitions
+// round-robin. To allow this, each partition's group ID starts with the group ID of partition 0 and the partition number:
 //
 //	k7q…                 partition 0   led by a, whose rank is the highest, as in any group
 //	k7q…-1-m2x…          partition 1   led by b
 //	k7q…-2-p9d…          partition 2   led by c
 //	k7q…-3-a4r…          partition 3   led by a
 //
-// Older releases never join such groups, so they need not know this rule.
+// This is safe during an upgrade: releases that lack this rule never join the groups of these partitions.
 
 // newGroupID returns the ID for a new group of a log.
 func (b *Backend) newGroupID(log, group string) string {
@@ -49,8 +49,8 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 	return first, partition
 }
 
-// remoteShare is the factor by which a consumer's limit of unacked records shrinks if another process leads the partition. Passing records
-// between processes is costly, because every process must read the coordination messages.
+// remoteShare keeps most of a partition's records in the process that leads it. Consumers in other processes get only 1/remoteShare of
+// their usual limit of unacked records. Assigning records to them is costly, because every process must read those messages.
 const remoteShare = 16
 
 // remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.
@@ -61,7 +61,8 @@ func remoteWindow(g string, window int) int {
 	return window
 }
 
-// leaderByTurn picks the process that leads a partition, round-robin. Only processes whose map value is true are eligible.
+// leaderByTurn picks the process that leads a partition, round-robin. The map says for each process whether it may lead. The argument
+// "first" is the group ID of partition 0, which determines the order of the processes.
 func leaderByTurn(members map[string]bool, first string, partition int) string {
 	var able []string
 	for id, mayLead := range members {

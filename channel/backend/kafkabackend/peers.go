@@ -15,16 +15,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// peers is this process's connection to the other processes that share its groups. They talk through the fleet topic. That topic
-// has one partition, so all processes read the same messages in the same order, and agree on the live peers and each group's
-// leader (see membership). A localGroup handles this process's part in one group.
+// peers connects this process to the other processes that share its consumer groups. They exchange messages through a coordination topic,
+// called the fleet topic. It has one partition, so all processes read the same messages in the same order. They therefore agree on who is
+// alive and who leads each group (see membership). A localGroup handles this process's part in one group.
 //
 // A group's leader reads the log and assigns its records, first to local members and, when these are full, to members in other
 // processes (see assigner). An outgoing leader commits the group's positions one last time. The new leader starts only after all
 // members have reported their unacked records in a hello message (see role).
 //
-// A peer sends five heartbeats per AckWait. If peer A reads six of its own heartbeats without any message from peer B, A expels
-// B, and B's records are redelivered. A peer that cannot read its own heartbeats stops working before it can be expelled.
+// A peer sends five heartbeats per AckWait. If peer A reads six of its own heartbeats without any message from peer B, A declares B dead
+// (expels it), and B's records are redelivered. A peer that cannot read back its own heartbeats stops delivering before that happens.
 type peers struct {
 	b       *Backend
 	c       *transport.Cluster
@@ -43,8 +43,7 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	// leaseEnd is the earliest time at which other processes could declare this one dead. It counts nanoseconds since the package variable
-	// "epoch".
+	// leaseEnd is a time until which no other process can declare this one dead, in nanoseconds since the package variable "epoch".
 	leaseEnd atomic.Int64
 }
 
@@ -67,7 +66,7 @@ func newPeers(b *Backend, c *transport.Cluster, ackWait time.Duration, log *slog
 	return ps
 }
 
-// skipped is called when the broker has deleted the peers' messages below the given offset before this process could read them.
+// skipped is called when Kafka has deleted coordination messages that we had not read yet. Reading resumes at the given offset.
 func (ps *peers) skipped(to int64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -191,7 +190,7 @@ var epoch = time.Now()
 // records and commit offsets.
 func (ps *peers) holdsLease() bool { return int64(time.Since(epoch)) < ps.leaseEnd.Load() }
 
-// leaseRenewed returns a channel that is closed when the lease is renewed next.
+// leaseRenewed returns a channel that is closed when we next read back one of our own messages, which moves ps.leaseEnd forward.
 func (ps *peers) leaseRenewed() <-chan struct{} {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -215,8 +214,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease extends the time in which other processes cannot declare this one dead. It is called when we read our own message, numbered
-// seq, back from Kafka. The others count that message as a heartbeat, valid for at least AckWait after it was sent.
+// renewLease is called when we read our own message number seq back from Kafka. Our peers see the same message, so they will consider us
+// alive for at least AckWait after we sent it. renewLease moves ps.leaseEnd forward accordingly, with a safety margin.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))
@@ -258,8 +257,8 @@ func (ps *peers) heard(from string, m *message) {
 	}
 }
 
-// ownBeatRead implements membershipListener, and runs on each of our heartbeats. As a group's new leader, we cannot start until all peers
-// have reported their unacked records. So it expels peers whose report is overdue.
+// ownBeatRead implements membershipListener. When we become a group's leader, we must wait for its members to report their unacked records.
+// On each of our heartbeats, ownBeatRead expels the members that have kept us waiting too long.
 func (ps *peers) ownBeatRead() {
 	debtors := make(map[string]string)
 	for id, g := range ps.groups {
@@ -285,7 +284,7 @@ func (ps *peers) admitted() {
 	}
 }
 
-// expelled implements membershipListener. This process gives up its unacked records, and joins again with a new peer ID.
+// expelled handles the news that our peers have declared us dead. We drop our unacked records, and join again with a new peer ID.
 func (ps *peers) expelled() {
 	if ps.state == departed || ps.state == notJoined {
 		return

@@ -14,19 +14,20 @@ type position struct {
 	acked  []int64
 }
 
-// A position is committed with its prefix as the Kafka offset. Acks above the prefix are encoded in the commit's metadata:
+// Kafka commits one offset per partition, but records are acked in any order. So we commit the first unacked offset (position.prefix), and
+// list the acked offsets above it in the commit's metadata:
 //
 //	"s1" base64( kind, ... )
 //	kind 'b': a bitmap with one bit per offset, starting at prefix
 //	kind 'r': run lengths as varints, alternating between unacked and acked
 //
-// The shorter encoding is used.
+// Each commit uses the bitmap or the run lengths, whichever is shorter.
 const (
 	positionTag = "s1"
 	// metadataBytes is a broker's default limit on a commit's metadata (offset.metadata.max.bytes).
 	metadataBytes = 4096
-	// spanLimit is how many offsets delivery may run ahead of the oldest unacked record. The acks in that range are committed as a bitmap,
-	// which must fit in metadataBytes.
+	// spanLimit is how far past the oldest unacked record we deliver, in offsets. A commit may need one bit for each of those offsets, to
+	// say whether it is acked, and the bits must fit in metadataBytes.
 	spanLimit = (metadataBytes-2)/4*3*8 - 64
 )
 
@@ -70,8 +71,8 @@ func (p *position) encode() string {
 	return positionTag + base64.StdEncoding.EncodeToString(b)
 }
 
-// decodePosition decodes a committed offset (prefix) and its metadata. If the metadata is not in our format, it returns an error,
-// but also a usable position with only prefix set.
+// decodePosition works out which offsets are acked, from a committed offset and its metadata. If the metadata is not in our format, it
+// returns an error. The result is still usable then: it counts only the offsets below the committed offset as acked.
 func decodePosition(prefix int64, metadata string) (position, error) {
 	p := position{prefix: prefix}
 	if metadata == "" {

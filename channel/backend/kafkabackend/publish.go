@@ -28,8 +28,8 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 	return failure("publish", b.publishAfterSync(ctx, log, r))
 }
 
-// publishAfterSync is the slow path of Publish, for a log that seems to be missing or sealed. It catches up with the catalog, and
-// then publishes the record or returns why the log refuses it.
+// publishAfterSync is the slow path of Publish, for a log that seems to be missing or read-only. Our copy of the catalog may be stale, so
+// it updates that copy first. Then it publishes the record, or returns the reason why it cannot.
 func (b *Backend) publishAfterSync(ctx context.Context, log string, r *backend.Record) error {
 	var refused error
 	for by := ""; ; {
@@ -46,7 +46,7 @@ func (b *Backend) publishAfterSync(ctx context.Context, log string, r *backend.R
 		if err = b.publishTo(ctx, e, r); !errors.Is(err, backend.ErrTooLarge) {
 			return err
 		}
-		// A sealed topic rejects every record as too large, so check whether the log was sealed meanwhile.
+		// We make a log read-only by giving its topic a tiny size limit. Loop once more, to see whether that caused this error.
 		refused, by = err, e.Incarnation
 	}
 }

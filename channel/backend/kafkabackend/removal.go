@@ -20,7 +20,7 @@ import (
 //	               |          group a       where the topic ended when it was last looked at
 //	               group b, or the consumer group of another program
 //
-// Only one process does this for each log, to avoid duplicate requests.
+// For each log, only one process deletes records, to avoid duplicate requests.
 
 // Values of Config.Settled.
 const (
@@ -40,8 +40,8 @@ const segmentBytes = 64 << 20
 // remover periodically deletes the records that all groups have acked.
 type remover struct {
 	b *Backend
-	// ends holds each partition's end offset as of the previous cleanup. Later records are kept: a new consumer group may need them, but
-	// may not have committed an offset yet.
+	// ends holds each partition's end offset at the previous cleanup. We delete nothing newer, which gives a new consumer group time to
+	// commit its first offset.
 	ends   map[transport.Partition]int64
 	logged map[string]bool // errors that were logged already
 }
@@ -147,7 +147,7 @@ func highestRanked(peers []string, of string) (first string) {
 	return first
 }
 
-// span is the range of offsets that a partition has.
+// span is a range of offsets in a partition.
 type span struct{ start, end int64 }
 
 // removable returns the offset range to consider for deletion in each partition. It leaves out records written since the previous cleanup,

@@ -15,8 +15,10 @@ import (
 )
 
 // While DeleteIf checks that a log is empty, it blocks writes to the log and its side logs, including side logs created meanwhile. This
-// block is called a fence, and its ID is stored in the logs' catalog entries. Lifting a fence first changes that ID, which aborts the
-// DeleteIf. The main log is unblocked last, so that the next EnsureLog notices an interrupted lift and repeats it.
+// block is called a fence. Each fence has an ID, which is stored in the logs' catalog entries.
+//
+// To unblock the logs, a process first replaces that ID. A DeleteIf that is still running sees the change, and gives up. The main log is
+// unblocked last. So if the process dies halfway, the next EnsureLog finds the main log blocked, and finishes the job.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -62,8 +64,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return false, failure(what, err)
 }
 
-// deleteIf blocks writes to a log, and marks the log as deleted in the catalog if drained() agrees. It gives up if someone has unblocked
-// writes meanwhile. The argument "fence" is the ID of the block.
+// deleteIf blocks writes to a log, and calls drained(). If that returns true, it marks the log as deleted in the catalog. The argument
+// "fence" is a unique ID that it stores in the log's entry. If someone replaces that ID meanwhile, the log is not deleted.
 func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
 	if err := b.setFence(ctx, e, fence); err != nil {
 		return false, err
@@ -90,7 +92,7 @@ func (k *catalog) hasFence(e *logEntry, fence string) bool {
 	return err == nil && now.Fence == fence
 }
 
-// isFenced reports whether DeleteIf has temporarily sealed e. For a side log it checks the main log. The caller must hold k.mu.
+// isFenced reports whether DeleteIf is blocking writes to a log. A side log is blocked if its main log is. The caller must hold k.mu.
 func (k *catalog) isFenced(e *logEntry) bool {
 	if e.Owner == nil {
 		return e.Fence != ""
@@ -150,8 +152,8 @@ func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
 	return all.Wait()
 }
 
-// refuseRecords stops writes to a log and its side logs, by configuring their topics to reject records. If that fails, it waits for
-// catalogLag, which gives publishers time to see in the catalog that they must stop.
+// refuseRecords configures the topics of a log and its side logs to reject all records. If that fails, it relies on publishers to stop by
+// themselves: it waits for catalogLag, so that they have time to read in the catalog that the log is blocked.
 func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
 	return b.eachOf(e, func(l *logEntry) error {
 		if l.Owner != nil {
@@ -160,7 +162,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 			}
 		}
 		if !l.Made {
-			// There is no topic to seal yet. If the topic is created later, publishers will already have read the seal in the catalog.
+			// The topic does not exist yet. By the time it does, publishers will have read in the catalog that writes are blocked.
 			return nil
 		}
 		limited, cancel := context.WithTimeout(ctx, refusalLimit)
@@ -208,8 +210,8 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses reports whether a "too large" error comes from DeleteIf, which blocks writes by giving the topic a tiny size limit. That
-// limit can outlast an aborted deletion. If it has, stillRefuses restores the normal limit.
+// stillRefuses reports whether a "too large" error was caused by an aborted DeleteIf, rather than by the record. DeleteIf blocks writes by
+// giving the topic a tiny size limit. If that limit was left behind, stillRefuses restores the normal limit.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// clusterDefault stands for the cluster's default.replication.factor (KIP-464).
+	// clusterDefault, as a new topic's replication factor, tells Kafka to use its default.replication.factor (KIP-464).
 	clusterDefault = -1
 	minInSync      = "min.insync.replicas"
 )

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// Topics inherit missing settings from the broker, and people change topics. So all retention settings are set explicitly at
-// creation, checked at startup and about every ten minutes, and corrected if they would delete records too soon. Settings that
-// retain too much are left alone, because lowering them would delete records. Only a per-log retention is enforced exactly.
+// A broker's defaults, or somebody's later change, could make a topic delete records too soon. So we set all retention settings when we
+// create a topic. We check and correct them at startup, and about every ten minutes. If a topic keeps records too long, we leave it alone,
+// because lowering its settings would delete records. The exception is a retention set for a single log, which we enforce exactly.
 
 // Errors returned by Backend.Kept.
 var (
@@ -55,7 +55,7 @@ type loss struct {
 }
 
 const (
-	// lossReported is how long Kept reports a loss.
+	// lossReported is how long Backend.Kept goes on returning ErrExpired after Kafka has deleted unacked records.
 	lossReported = 24 * time.Hour
 	// checkInterval is how often a topic's settings are checked, in multiples of Config.Refresh.
 	checkInterval = 20
@@ -362,7 +362,7 @@ func configs(answer any) (map[string]map[string]string, error) {
 	return has, nil
 }
 
-// correctSettings changes the topic settings that break a rule.
+// correctSettings compares the topics' current settings ("has") with the required ones, and changes those that are wrong.
 func (b *Backend) correctSettings(ctx context.Context, topics []topicRules, has map[string]map[string]string) error {
 	r := &incrementalalterconfigs.Request{}
 	for _, t := range topics {

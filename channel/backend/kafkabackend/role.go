@@ -1,24 +1,21 @@
 package kafkabackend
 
-// role is the state machine of this process's role in one group: member, leader or neither. Like the type membership, it has no
-// clock and sends nothing. Its methods return the actions that are due.
+// role is a state machine that tracks whether this process is outside a group, a member of it, or its leader. It has no clock and does no
+// I/O. Its methods return the actions that the caller must perform.
 //
 //	out --enter--> entering --> in --resign--> resigning --> resigned --exit--> exiting --> out
 //	                             \----------- exit, if it does not lead ----------/
 //
-// A group's leader uses an assigner to read the log and commit the positions. The leader's term begins at the offset of the
-// message that made it the leader, and ends with the message that makes another peer the leader. These rules hold from one term
-// to the next:
+// A group's leader runs an assigner, which hands out records and commits offsets. A message in the coordination topic can make another
+// process the leader, from that message's offset on. The new assigner must not start before the old one has made its final commit:
 //
-//   - A member sends one hello to the leader per term, and only after its own assigners from earlier terms have made their final
-//     commit.
-//   - A member exits only after its assigners have made their final commit. A leader that wants to exit therefore resigns first,
-//     and remains an ordinary member until then.
-//   - An assigner starts once every peer that was a member at the start of its term has sent a hello, exited or been expelled,
-//     and this process's former assigners have made their final commit.
+//   - Each member sends a new leader one hello message, which lists its unacked records. A former leader makes its final commit first.
+//   - A leader that wants to leave the group resigns first. It stays an ordinary member until it has made its final commit.
+//   - The new leader waits for every process that was a member when it took over. Each must send a hello, leave, or be declared dead. If
+//     the new leader has led before, it also waits for its own final commit from that time.
 //
-// So at most one assigner per group is active, except in expelled processes, which stop when their lease runs out
-// (peers.holdsLease). A leader expels a member whose hello is overdue.
+// So each group has at most one active assigner. The exception is a process that was declared dead, but that process stops by itself when
+// its heartbeats are overdue (peers.holdsLease). If a member's hello takes too long, the leader declares that member dead.
 type role struct {
 	status      roleStatus
 	me          string
@@ -32,7 +29,7 @@ type role struct {
 	uncommitted int             // number of retired assigners that have yet to make their final commit
 }
 
-// roleStatus is the membership status that this process has announced.
+// roleStatus is how far this process has got in entering or leaving a group.
 type roleStatus int
 
 const (
@@ -109,8 +106,8 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm filters out messages meant for an earlier leader of the group. The argument is how far the sender had read the
-// coordination topic, which shows whether it knew that we lead now.
+// isForThisTerm reports whether we lead the group, and a message's sender already knew that. If not, the message was meant for another
+// leader. The argument is the offset up to which the sender had read the coordination topic.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
 // hello records that the given peer has reported its unacked records (msgHello), so the leader no longer waits for that peer.
@@ -119,7 +116,7 @@ func (r *role) hello(from string) duties {
 	return r.proceed()
 }
 
-// finished records that this process, having stepped down as leader, has committed its last acks. It returns the actions now due.
+// finished is called when we have stepped down as leader and committed our last acks. It returns what the caller must do next.
 func (r *role) finished() duties {
 	r.uncommitted--
 	return r.proceed()
@@ -142,8 +139,8 @@ func (r *role) enterOrExit(wanted bool) duties {
 	return 0
 }
 
-// countBeat is a new leader's timeout, counted in its own heartbeats. After maxOwedBeats calls, it returns the peers to expel for not
-// reporting their unacked records.
+// countBeat is called on each of our heartbeats. A new leader must wait for its peers to report their unacked records. After maxOwedBeats
+// heartbeats of waiting, countBeat returns the peers that have not reported, so that the caller can expel them.
 func (r *role) countBeat() (expel []string) {
 	if !r.leading || r.begun || len(r.awaited) == 0 {
 		return nil
@@ -158,7 +155,7 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset returns r to its initial state, outside the group, with a new peer ID. It keeps only the count of unfinished offset commits.
+// reset starts over outside the group, under a new peer ID. It keeps r.uncommitted, because those commits are still in progress.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }

@@ -89,7 +89,7 @@ type BatchReader struct {
 	// The following fields describe the current batch, and are set by Next.
 	First, Last int64 // offsets
 	Control     bool
-	// Aborted is set only by the reader that Fetched.Batches returns.
+	// Aborted is always false unless the BatchReader came from Fetched.Batches, which knows the aborted transactions.
 	Transactional, Aborted bool
 
 	aborts             aborts

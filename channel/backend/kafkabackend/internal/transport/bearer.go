@@ -44,8 +44,8 @@ func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error)
 	return true, nil, nil
 }
 
-// drop discards the cached token after a rejected login, and reports whether a new token is worth trying. It is if the rejected token was
-// an old one, which may have expired or been revoked.
+// drop discards the cached token after the broker has rejected it, and reports whether to retry the login. A retry helps if the token had
+// been used before, because it may have expired or been revoked since. It does not help if the token was fresh.
 func (m *bearer) drop(shown []byte) bool {
 	if m == nil || m.login.TokenURL == "" {
 		return false

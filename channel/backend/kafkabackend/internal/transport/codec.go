@@ -17,7 +17,7 @@ import (
 //	ce_name, :name, ce-name   <-->  :name: value       (headers the first two lines would
 //	   encoded otherwise                                confuse; no token has a colon)
 //
-// Our own records round-trip byte for byte. Records from other clients are decoded by the first two rules.
+// A record that we wrote decodes to exactly the original. Headers from other clients are decoded by the first two rows of the table.
 
 // appendEvent appends r to a batch. delta is the record's index in the batch.
 func appendEvent(dst []byte, delta int, r *backend.Record) []byte {
@@ -55,7 +55,7 @@ func appendString(dst []byte, s string) []byte {
 	return append(dst, s...)
 }
 
-// headerForm is how a header's name and value are written.
+// headerForm says how a header of a backend.Record is converted to a Kafka header. See the table at the top of this file.
 type headerForm int
 
 const (

@@ -20,9 +20,8 @@
 //   - The Reader, Writer and ConsumerGroup of segmentio/kafka-go each serve one topic or group, or wait for timers. Its Transport
 //     opens a connection for each concurrent request, and polls the metadata of all topics.
 //
-// So this package uses the requests of kafka-go's package protocol, and schedules them itself.
-// Record batches are written and read here as well (batch.go): kafka-go copies each record several
-// times, and hides a batch's last offset.
+// So this package uses only the request types from kafka-go's "protocol" package, and decides itself when to send them. It also encodes and
+// decodes record batches itself (batch.go), because kafka-go copies each record several times, and hides a batch's last offset.
 //
 // # Goroutines
 //

@@ -47,7 +47,7 @@ func ContextError(ctx context.Context) error {
 	if errors.Is(cause, backend.ErrClosed) {
 		return cause
 	}
-	// Include the context's cause if it says more than err. Compare with !=, because errors.Is would skip a cause that wraps err.
+	// Add the cause, unless it is err itself. Do not use errors.Is: a cause that wraps err has details that we want to keep.
 	if cause != err {
 		err = errors.Join(err, cause)
 	}

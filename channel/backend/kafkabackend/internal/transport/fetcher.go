@@ -11,19 +11,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Fetcher reads the partitions that one broker leads, for all readers, over a fixed number of
-// connections: its lanes. Each lane waits in a long poll for records of any of its partition
-// readers, of which there may be thousands.
+// Fetcher reads the partitions that one broker leads. It runs a fixed number of fetch loops, called lanes, each with its own connection. A
+// lane sends one long poll at a time, which may cover thousands of partitions.
 //
 //	set ---> ready ---> lane 0: long poll 5 s    [ idle readers, nearly all of them    ]
 //	                    lane 1: long poll 1 s    [ readers with recent records         ]
 //	                    lane 2: ...                  | lane 0 adopts them when it
 //	                    lane 5: long poll 10 ms      v begins its next poll
 //
-// A partition cannot join a long poll that is already in flight, so it takes the next free lane. Higher lanes have shorter poll
-// timeouts, so the last lane is always free again soon. Lower lanes take over idle partitions from higher lanes, until all are in
-// lane 0. An idle process therefore polls once every 5 s, yet no record waits for a long poll to end. Each lane sends only the
-// changes since its last poll (KIP-227).
+// A partition cannot be added to a poll that is already in flight, so it goes to the next free lane. The higher a lane's number, the
+// shorter its poll timeout, so some lane is always free soon. Idle partitions move to lanes with longer timeouts, and end up in lane 0. An
+// idle process therefore polls only once every 5 s, yet no record waits for a long poll to end. Each lane sends only the changes since its
+// last poll (KIP-227).
 type Fetcher struct {
 	b *Broker
 
@@ -40,13 +39,13 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is the number of partitions above which the first fetch loop serves only idle ones. Kafka scans all partitions of a
-	// long poll for every response, so one busy partition would make a large poll expensive.
+	// idleLaneLimit keeps busy partitions out of a large long poll, because Kafka scans all of a poll's partitions for every response. Once
+	// the first fetch loop polls more partitions than this, it leaves busy partitions to the other loops, if one is free.
 	idleLaneLimit = 128
 )
 
-// PartitionReader receives one partition's records from a Fetcher. The Fetcher calls Take with each result and the requested offset,
-// possibly twice for the same offset. Call Fetcher.Set to choose the next offset.
+// PartitionReader receives one partition's records from a Fetcher. Call Fetcher.Set to request an offset. The Fetcher then calls Take with
+// the result and that offset. Take may be called twice for the same offset.
 type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
@@ -104,7 +103,7 @@ func (f *Fetcher) Set(u *PartitionReader, wants bool, offset int64, maxBytes int
 	}
 }
 
-// beingPolled reports whether a poll in flight covers the reader's offset.
+// beingPolled reports whether a fetch request for the reader's current offset is already in flight.
 func (u *PartitionReader) beingPolled() bool {
 	for i := range u.polls {
 		if u.polls[i].active && u.polls[i].offset == u.offset {
@@ -166,8 +165,9 @@ func (l *lane) work() {
 	}
 }
 
-// nextPoll chooses the partitions for this fetch loop's next request: its current ones, those waiting for a loop, and idle ones from
-// higher-numbered loops. If there are none, it marks the loop as free and returns nil.
+// nextPoll chooses the partitions for this fetch loop's next request. The loop keeps its partitions, and adds those that no loop is
+// polling. It also takes over idle partitions from loops with shorter poll timeouts. With nothing to fetch, it marks itself free and
+// returns nil.
 func (l *lane) nextPoll() []fetchTarget {
 	f := l.f
 	f.mu.Lock()
@@ -284,7 +284,7 @@ func (l *lane) poll(life context.Context, requests []fetchTarget) error {
 	return nil
 }
 
-// addChanges adds the targets that have changed since the fetch session's last request.
+// addChanges fills in r's partitions. In a fetch session (KIP-227) the broker remembers the last request, so only changes are sent.
 func (l *lane) addChanges(r *fetch.Request, requests []fetchTarget) {
 	if l.session == 0 {
 		r.Topics = fetchTopics(requests)
@@ -319,7 +319,7 @@ func (l *lane) addChanges(r *fetch.Request, requests []fetchTarget) {
 	}
 }
 
-// deliver passes the answer on to the readers that still want it.
+// deliver passes the fetch response to the readers that are still waiting for those records.
 func (l *lane) deliver() {
 	for _, h := range l.finishPoll(l.answer.parts) {
 		h.reader.Take(h.fetched, h.offset)
@@ -357,7 +357,7 @@ func (l *lane) finishPoll(parts []Fetched) []unitResult {
 	return hand
 }
 
-// fail makes every reader of the lane look for its partition's leader again.
+// fail reports a failed fetch to its readers as LeaderNotAvailable, so that each looks up its partition's leader again.
 func (l *lane) fail() {
 	f := l.f
 	f.mu.Lock()

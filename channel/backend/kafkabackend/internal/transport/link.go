@@ -245,7 +245,7 @@ func (l *link) receive(ctx context.Context) ([]byte, error) {
 	return l.buf[:n], nil
 }
 
-// failed closes the link, and returns the context's error if that ended the exchange.
+// failed closes the connection after a failed request. It returns the context's error if ctx has ended, and err otherwise.
 func (l *link) failed(ctx context.Context, err error) error {
 	l.close()
 	if ctx.Err() != nil {

@@ -59,7 +59,7 @@ func (l *Login) Validate() error {
 	return nil
 }
 
-// perLink returns a function that provides the SASL mechanism for each new connection.
+// perLink returns a function that each new connection calls to get its SASL mechanism.
 func (l *Login) perLink() (func() (sasl.Mechanism, error), error) {
 	switch l.Mechanism {
 	case mechanismBearer:

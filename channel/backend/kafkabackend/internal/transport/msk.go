@@ -19,8 +19,8 @@ import (
 	"github.com/segmentio/kafka-go/sasl"
 )
 
-// msk logs in to Amazon MSK with AWS credentials. It sends the parts of a presigned URL: see
-// "Message Exchange with Kafka Broker" in the README of aws/aws-msk-iam-auth.
+// msk is the SASL mechanism for Amazon MSK. It presigns a URL with AWS credentials, and sends the URL's parts to the broker. See "Message
+// Exchange with Kafka Broker" in the README of aws/aws-msk-iam-auth.
 type msk struct {
 	login *Login
 

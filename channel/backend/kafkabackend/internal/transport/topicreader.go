@@ -71,8 +71,7 @@ func (t *TopicReader) sync() error {
 	t.mu.Unlock()
 	end, err := t.c.Offsets(t.c.life, Latest, t.Partition)
 	if err == nil && id != (TopicID{}) {
-		// Make sure that the end offset did not come from a recreated topic. Such a topic has a new ID, so check the ID after reading the
-		// offset.
+		// The end offset is meaningless if the topic was recreated. So after reading the offset, check that the topic's ID is unchanged.
 		var now TopicID
 		if now, err = t.c.topicID(t.c.life, t.Partition); err == nil && now != id {
 			err = errReplaced
@@ -247,8 +246,8 @@ func (t *TopicReader) poll(l *link) error {
 	return nil
 }
 
-// restart rewinds the reader to the start of the topic, and sets the topic's ID. It calls notify() first, so that state built from the old
-// records is discarded before anyone sees the new ID.
+// restart rewinds the reader to the start of the topic, and stores the topic's ID. notify() discards the state built from the old records.
+// It runs first, so that nobody sees the new ID together with the old state.
 func (t *TopicReader) restart(id TopicID, notify func()) {
 	notify()
 	t.mu.Lock()
@@ -259,8 +258,8 @@ func (t *TopicReader) restart(id TopicID, notify func()) {
 	t.changed = make(chan struct{})
 }
 
-// outOfRange handles an OffsetOutOfRange error. If old records were deleted before they were read, the reader skips ahead. If the
-// topic now ends before the reader's position, the reader starts over.
+// outOfRange handles an OffsetOutOfRange error. If our offset is before the topic's start, old records were deleted, and the reader skips
+// ahead. If our offset is past the end, Kafka has lost records, and the reader starts over.
 func (t *TopicReader) outOfRange(ctx context.Context) error {
 	start, err := t.c.Offsets(ctx, Earliest, t.Partition)
 	if err == nil && start[0] <= t.Position() {

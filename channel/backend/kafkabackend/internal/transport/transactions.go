@@ -2,7 +2,7 @@ package transport
 
 // Sidestep writes no transactions, but other programs may write them to its topics.
 
-// Isolation is the isolation level of a fetch.
+// Isolation is Kafka's isolation.level: it says how a fetch treats records that were written in transactions.
 type Isolation int8
 
 const (
@@ -21,7 +21,8 @@ type aborts struct {
 	begun map[int64]bool       // IDs of producers that are inside an aborted transaction
 }
 
-// covers reports whether a transactional batch was aborted. A control batch ends its producer's transaction.
+// covers reports whether a batch is part of an aborted transaction, given its producer ID and last offset. Pass batches in offset order,
+// including control batches, which end a transaction.
 func (a *aborts) covers(producer, last int64, control bool) bool {
 	for ; len(a.ahead) > 0 && a.ahead[0].first <= last; a.ahead = a.ahead[1:] {
 		if a.begun == nil {

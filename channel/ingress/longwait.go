@@ -47,8 +47,8 @@ func (s *Server) respond(ctx *fasthttp.RequestCtx, w *waiter) {
 	s.lingering.conns.Go(func() { s.respondLater(conn, ours, w, r) })
 }
 
-// respondLater sends r on a hijacked connection. If r is nil, it first waits for the flow's answer. The channel is closed when fasthttp
-// has released conn, which must not be used before then.
+// respondLater sends r on a hijacked connection. If r is nil, it first waits for the flow's answer. fasthttp owns conn until the channel
+// "ours" is closed, so conn must not be used before then.
 func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r *http.Response) {
 	defer conn.Close()
 	defer w.close()

@@ -44,9 +44,9 @@ func (h *Handler) resolve(v *channel.View, r request) (*channel.Channel, error) 
 	}
 }
 
-// unlessBehindApproval stops outside senders from skipping an approval step by posting to a later channel. It returns a 404, which a
-// dispatcher with a stale table will retry. The flow's own requests pass, recognized by their context header. Its signature is verified
-// later, in withContext.
+// unlessBehindApproval refuses outside requests to a channel that comes after an approval step, because they would skip the approval.
+// Requests from the flow itself have a context header, and may pass; withContext verifies that header's signature later. The refusal is a
+// 404, so that a dispatcher with a stale table will retry.
 func unlessBehindApproval(v *channel.View, c *channel.Channel, r request) (*channel.Channel, error) {
 	if v.BehindApproval(c) && r.Field(flow.ContextHeader) == "" {
 		return nil, refusal{

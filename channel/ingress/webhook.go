@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// challenge is returned as an error for a webhook provider's URL verification request. Its value is the response body.
+// challenge is the response body for a webhook provider that is verifying our URL. It is returned as an error.
 type challenge string
 
 func (challenge) Error() string { return "the post is a challenge" }

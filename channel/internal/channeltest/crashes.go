@@ -114,8 +114,8 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	if wasStruck && o.Freeze > 0 {
 		o.byWoken[key] = time.Now()
 	}
-	// A killed or frozen process may legitimately repeat a call. A thawed process and its replacement can also call at the same simulated
-	// instant, in either order, so tolerate a repeat then too.
+	// Tolerate a repeated call from a killed or frozen process. Also tolerate it if a process that was frozen has made the same call at
+	// this simulated instant: that process and its replacement may call in either order.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))

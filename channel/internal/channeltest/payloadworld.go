@@ -122,7 +122,7 @@ func (w *PayloadWorld) Large(id string, data []byte) *event.Event {
 	return e
 }
 
-// oldest returns a claimcheck.Oldest that finds the oldest record of the channels' groups.
+// oldest returns a function that finds the time of a namespace's oldest unacked record in the given channels.
 func (w *PayloadWorld) oldest(channels ...*channel.Channel) claimcheck.Oldest {
 	return func(ctx context.Context, namespace string) (time.Time, error) {
 		var groups []channel.Group

@@ -74,7 +74,7 @@ func (p *Pods) choose(r *channel.PodRun) (pod string, most int) {
 	return pod, most
 }
 
-// followers returns the Triggers in c.Followers whose steps run in pod, excluding the chain's first step.
+// followers returns the Triggers whose steps the pod may call directly after the chain's first step, bypassing the Broker.
 func (p *Pods) followers(pod string, c *channel.Chain) (in []channel.Follower) {
 	for _, f := range c.Followers {
 		if f.Step != c.Steps[0] && slices.Contains(p.Hold[pod], f.Step.UID) {
@@ -84,7 +84,7 @@ func (p *Pods) followers(pod string, c *channel.Chain) (in []channel.Follower) {
 	return in
 }
 
-// next returns the first follower in pod that matches e and has not run yet, or nil.
+// next returns the first Trigger's step in the pod whose filter matches e and that has not run yet, or nil.
 func (p *Pods) next(r *channel.PodRun, pod string, ran []*channel.Subscription, e *event.Event) *channel.Subscription {
 	for _, f := range p.followers(pod, r.Chain) {
 		if conditions.All(f.If, e) && !slices.Contains(ran, f.Step) {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Tasks from which tests build their workflows.
+// Ready-made workflow tasks for tests.
 var (
 	CallsA      = "a: " + CallOf("a")
 	CallsB      = "b: " + CallOf("b")

@@ -26,8 +26,8 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 
 func hasAnswer(e *event.Event) bool { return e.Get(notation.ChoiceAttribute) != "" }
 
-// forwardsSendersAnswer reports whether e may carry a forged approval decision from step s to the Broker. A decision is forged if the
-// event's sender set it.
+// forwardsSendersAnswer reports whether step s might pass a forged approval decision to the Broker. Only an approval step may set the
+// "answer" attribute, but a sender can put it on the original event, and e may still have it.
 func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
 	if !flow.ContextIn(e).Run.SenderAnswer || isTriggerOf(s, broker) {
 		return false
@@ -36,8 +36,8 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes of e to save while s calls a nested flow, and to restore afterwards. If the nested flow asks for a
-// new approval, e's old approval decision is not saved.
+// carriedPast returns the attributes of e to restore when the nested flow that s calls has returned. If that flow asks for an approval, e's
+// earlier approval decision is left out.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)

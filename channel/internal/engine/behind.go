@@ -21,8 +21,8 @@ const (
 	shareTimeout = 3 * time.Second
 	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly is a lower backoff cap, for events younger than behindEarly. Each retry is a chance for a process with the newer
-	// flow version to get the event. Longer pauses would also need new retry side logs, which other processes take seconds to discover.
+	// behindPauseEarly replaces maxBehindPause until the event is behindEarly old. Frequent retries give an up-to-date process more chances
+	// to get the event. They also avoid new side logs for longer delays, which other processes take seconds to discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
@@ -51,14 +51,13 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 	})
 }
 
-// ReleaseVersions declares that this process has the newest version of the selected flows, so that their events stop waiting for
-// a newer version. It returns false if no selected flow shares its versions between processes.
+// ReleaseVersions unblocks events that wait for a newer version of the selected flows, by declaring this process's version the newest. It
+// returns false if none of these flows has its versions tracked across processes.
 func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (found bool, _ error) {
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
 		wanted := want(s.Channel, s.Subscription)
-		// A Parallel's branches are versioned separately from its filters. If the caller selected a filter, release the branches' versions
-		// too.
+		// A Parallel versions its branches and its filters separately. If a filter is selected, select the branches too.
 		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil {
 			wanted = wanted || slices.ContainsFunc(first.Subscriptions, func(filter *flow.Subscription) bool { return want(first, filter) })
 		}
@@ -90,8 +89,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// A flow version is a list of steps, and IsNewer judges an unknown list by the record's timestamp. A record that an edit moved back to
-	// step 0 lists only its remaining steps. That list must not pass for a newer version, so give IsNewer no timestamp for it.
+	// An edit can move an event back to step 0. Its record then lists only the remaining steps, say "b, c" of "a, b, c", which looks like
+	// an unknown flow version. IsNewer assumes that an unknown version in a recent record is newer, so leave e.Stored unset.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due

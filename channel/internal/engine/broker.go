@@ -328,8 +328,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog reports whether an event that can no longer wait in memory should move from the Broker's log to its Trigger's own log. Moving
-// avoids a redelivery of the Broker's record, which would reach the other Triggers a second time. It returns true at most once per task.
+// toOwnLog is called when a Trigger's event can no longer wait in memory. It reports whether to move the event to that Trigger's own log.
+// Otherwise the Broker's record is redelivered, and the other Triggers get it twice. It returns true at most once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false
@@ -354,8 +354,7 @@ type share struct {
 	since    time.Time
 }
 
-// take counts another in-flight record for a Trigger. It returns false if the Trigger is slow and its records exceed the given
-// capacity.
+// take counts another in-flight record for a Trigger. It refuses if the Trigger is slow and is already over the given capacity.
 func (s *shares) take(uid string, capacity int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -388,7 +387,7 @@ func (s *shares) release(uid string) {
 	s.by[uid].released++
 }
 
-// slow reports whether the average processing time, estimated with Little's law, exceeds slowHold.
+// slow reports whether the Trigger averages more than slowHold per record, estimated as records in flight divided by throughput.
 func (s *share) slow() bool {
 	if s.released == 0 {
 		return true // assume slow until the first record finishes

@@ -38,7 +38,7 @@ type cycle struct {
 	reported bool
 }
 
-// cycleBroker returns the log of the Broker that gets the answers of s, a Trigger's subscriber or the end of its Sequence.
+// cycleBroker returns the log of the Broker to which s replies. s is a Trigger's subscriber, or the last step of a Trigger's Sequence.
 func cycleBroker(s *flow.Step) string {
 	if of := s.Channel.Trigger; of != nil {
 		return of.Broker
@@ -46,8 +46,8 @@ func cycleBroker(s *flow.Step) string {
 	return s.Reply.Channel
 }
 
-// noteAnswer records that s answered an event. The argument "depth" is how often that event has already returned to its Broker.
-// If a loop should be reported now, noteAnswer returns the names of the loop's Triggers.
+// noteAnswer records that s answered an event that has already returned to its Broker "depth" times. If this reveals a reply loop that has
+// not been reported yet, it returns the names of the loop's Triggers.
 func (c *cycleFinder) noteAnswer(s *flow.Step, depth int) (news []string) {
 	if depth < cycleNoteDepth {
 		return nil

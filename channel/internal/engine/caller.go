@@ -91,8 +91,8 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	if caller.Workflow { // always wake a calling workflow run: Hand may have given the answer to a stale copy of that run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
-	// Store the answer whenever the client may ask for it later: no waiting request took it, or the client chose its own token for
-	// fetching it, or reading its payload may still fail.
+	// Store the answer if no waiting request took it. Also store it if the client may come back for it: a client that chose its own token
+	// can ask again, and the download of a large answer can fail.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}

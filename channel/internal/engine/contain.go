@@ -21,9 +21,8 @@ import (
 //     redelivers the record and rebuilds queue or journal state that may be inconsistent.
 //   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// Two rules pause a step that keeps panicking. One is a count of maxPanics panics, where every panicWeight successes cancel one panic.
-	// The other is maxPanics restarts in the period restartsWithin. Without the second rule, one bad record could restart a busy
-	// subscription forever.
+	// A step is paused once it has panicked maxPanics times. One panic is forgiven for every panicWeight successes. On a busy step, that
+	// would let one bad record restart the subscription forever. So maxPanics restarts within restartsWithin also pause the step.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
@@ -54,8 +53,7 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns the given map plus the steps that are paused because of panics. Both maps lead from a step's UID to the reason for its
-// pause. The argument is not modified.
+// with returns the given pause reasons, by step UID, plus those of the steps paused for panicking. It does not modify its argument.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -65,7 +63,7 @@ func (p *panicScores) with(full map[string]error) map[string]error {
 	return all
 }
 
-// follow clears the panic state of steps that have left the table or that an operator has paused.
+// follow lifts a pause caused by panics, and resets the step's counts, once the step is deleted or an operator pauses it by hand.
 func (p *panicScores) follow(v *flow.View) {
 	for uid := range p.paused {
 		if s := v.Step(uid); s == nil || s.Paused {

@@ -138,8 +138,8 @@ func (t *task) wantsTurn(s *flow.Step) bool {
 	return paced && (s.Subscriber.Rate > 0 || s.Subscriber.MaxInFlightPerPod > 0) && !t.turn
 }
 
-// call sends the event to the step. A new Trigger is not ready until all tasks have released their older routing tables. So a step that
-// sends replies or dead letters to a Broker releases its table during the request, which may be slow.
+// call sends the event to the step. If the step's replies or dead letters go to a Broker, the task releases its routing table during the
+// request. Otherwise a slow request would delay new Triggers, which become ready only when no task holds an older table.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -162,7 +162,7 @@ func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk
 	case r.isForeign(n):
 		return false
 	}
-	// If the event is near the size limit, store it now. Should step n fail, the event plus the failure details might not fit.
+	// Store an event that is near the record size limit now. If step n failed, the event might not fit together with the error details.
 	return !r.eng.Tight(reply)
 }
 
@@ -377,7 +377,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
 
-// errCancelledInQueue ends an attempt that has sent nothing. It matches context.Canceled, so that observers do not count a failure.
+// errCancelledInQueue means that a run ended while its request was queued. It wraps context.Canceled, so observers count no failure.
 var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
 
 // unlessCancelled returns a BeforeSend hook that fails if e's run was cancelled while the request waited for a slot.
@@ -391,7 +391,7 @@ func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event) func(context.Co
 	}
 }
 
-// send sends the request of the current attempt, on behalf of a step or a subsystem. The Sender chooses the server.
+// send passes the current attempt's request to the Sender, which picks the server. link is an optional callback URL to include.
 func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request, link Link) egress.Result {
 	req.Namespace, req.Called, req.Pod = s.Namespace, &rep.inFlight.called, &rep.inFlight.pod
 	if req.Target.NoKey {
@@ -407,7 +407,7 @@ func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request
 	return res
 }
 
-// takeReply removes from the answer any payload URLs that were created for this attempt.
+// takeReply cleans the answer of any payload URLs that we gave the step for this attempt and that the step echoed back.
 func (snd *sender) takeReply(s *flow.Step, res egress.Result, to payload.Handed) egress.Result {
 	reply, err := snd.r.eng.Claims.Returned(snd.r.work, res.Reply, to)
 	if res.Reply = payload.WithoutOriginLink(s.Channel, reply); err != nil {
@@ -435,7 +435,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	// An EventPolicy forces this internal reply to use HTTP. Send the run's identity, so that the receiver continues the same run.
+	// This reply uses HTTP only because an EventPolicy requires that. Send the run's identity, so that the receiver continues the run.
 	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil):
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}

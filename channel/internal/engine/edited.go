@@ -136,8 +136,8 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether the answer of s must be rerouted because the flow was edited. Set "earlier" if the call to s was made
-// some time ago, as when a step answers by callback.
+// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. Pass earlier=true if s is answering a call from some
+// time ago, for example by callback.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
@@ -154,8 +154,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// Shortcut: if the task's table is still the current one, nothing was edited. The shortcut is wrong for a step that sends to a Broker,
-	// because task.call refreshes t.view after calling such a step.
+	// If t.view is still the current table, nothing was edited during the call. This test does not work for a step that sends to a Broker,
+	// because task.call has already updated t.view.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -170,7 +170,7 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	// Wait if our flow version is outdated. Answers from callbacks and nested flows have not had this check yet.
+	// Wait if the event has a newer flow version than we do. This is the first such check for answers from callbacks and nested flows.
 	if o := t.awaitVersion(s); o.Verdict != Undecided {
 		return o
 	}
@@ -179,8 +179,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	// If an edit has reordered the steps, a redelivered event normally sticks to the old order. It could then overtake older events that
-	// take the new order. So where a key's order matters, treat the event as not redelivered.
+	// After an edit reorders the steps, a redelivered event normally still visits them as before the edit. It could then overtake older
+	// events, which follow the edited flow. So if events must stay in order per key, ignore the redelivery.
 	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
@@ -225,8 +225,7 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply routes a stored answer whose flow version is unknown. The result "left" means that the answer has no more steps in this
-// Sequence.
+// followReply routes a stored answer whose flow version is unknown. It returns true if the answer has no steps left in this Sequence.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -283,8 +282,8 @@ func (at *LegState) isRefused() bool {
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep dead-letters an event whose step rejected it and was then removed from the flow. The argument s is the step that
-// has taken the removed step's position.
+// refusedByRemovedStep dead-letters an event that was rejected by a step that an edit has since removed. s is the step that now has the
+// same position in the flow.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -293,8 +292,9 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o for an event whose step was removed by a flow edit. The event was waiting at s, a subscription that
-// may serve a different step by now. The returned Step, if not nil, is the branch that must forward the removed step's answer.
+// atRemovedStep adjusts the outcome o of a step that an edit removed while the event was waiting at subscription s. By now, s may serve a
+// different step. If the removed step was a Parallel's branch and has answered, another branch with the same reply address must forward the
+// answer. That branch is returned; otherwise the Step is nil.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -346,15 +346,13 @@ func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // store the event, so that its key stays in order: see strays.go
 	}
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
-		// Go to the new step without storing the event. Another process runs a different version of the flow, and would move a stored
-		// event back.
 		return Outcome{Verdict: StepMoved, Step: to}
 	}
 	return t.moveTo(to)
 }
 
-// isOfAnotherTable guesses whether a process with a different version of the flow stored this event. One sign is a version that this
-// process does not know. Another is a record that needs rerouting although it was stored after the last edit seen here.
+// isOfAnotherTable guesses whether the event was stored by a process that runs a different version of the flow. We assume so if we do not
+// know the event's version, or if the event was stored after our last edit and is nevertheless at the wrong step.
 func (t *task) isOfAnotherTable(s *flow.Step) bool {
 	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
 		return true
@@ -386,8 +384,8 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether the waiting event rec belongs to another subscription since a flow edit. Such an event is moved at once,
-// even if it is not due, so that r's log can be deleted. It is always false for records stored after the runner started.
+// isElsewhere reports whether a flow edit has moved the step that rec waits for to another subscription. The event is then moved at once,
+// due or not, so that r's log can be deleted. Only records stored before the runner started are checked.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {

@@ -37,11 +37,11 @@ import (
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
 
-// lastRecords is how long a closing subscription keeps receiving, for tasks that started early and still wait for their records.
+// lastRecords is how long a closing subscription keeps receiving, so that tasks begun before their records were stored can get them.
 const lastRecords = time.Second
 
-// recordTimeout applies to a task that started before its record was stored: it is how long the task waits for that record. After
-// a network partition another process may have kept the record, and the steps then run twice.
+// recordTimeout is how long a task that began before its record was stored waits for that record. After a network partition the record may
+// never arrive, because another process has kept it. The steps then run twice.
 const recordTimeout = 30 * time.Second
 
 // headStartHeader holds "id@address". The id identifies the task that waits for the record, and the address identifies that
@@ -60,7 +60,7 @@ type headStarts struct {
 	n       atomic.Int64          // len(waiting), to be read without the lock
 }
 
-// headStart is a placeholder for a task's record until the record is received.
+// headStart lets a task that began before its record was stored wait for that record.
 type headStart struct {
 	id       string
 	received chan *backend.Delivery // capacity 1
@@ -177,9 +177,9 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 	return runner
 }
 
-// headStartAddress returns this runner's address, for a task that starts before its record is stored. Whichever process receives the
-// record forwards it there. The result is "" if no task may start early now, for example because stored records need the in-flight slots.
-// r.starts.mu must be held.
+// headStartAddress returns the address at which other processes can forward records to this runner. A task that begins before its record is
+// stored needs that, because any process may receive the record. It returns "" if no task may begin early now, for example because half of
+// the in-flight slots are taken. r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()
@@ -187,7 +187,7 @@ func (r *runner) headStartAddress() string {
 	return ""
 }
 
-// headStart starts a task for rec if the window and the budget allow. data is the record's payload, or nil.
+// headStart starts a task for rec before rec is stored, if an in-flight slot and memory are free. data is rec's payload, or nil.
 func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	n := int64(rec.Size() + recordOverhead)
 	h := &r.starts
@@ -254,8 +254,8 @@ func (s *headStart) record(r *runner) *backend.Delivery {
 	}
 }
 
-// give forwards rec to another process, if that process began delivering the event before it was stored. It reports whether it forwarded
-// rec. A redelivery means that the other process has died or declined, so a redelivered record stays here.
+// give forwards rec to the process that began delivering its event before it was stored, and reports whether it did so. A redelivered
+// record is never forwarded, because that process has evidently died or declined it.
 func (r *runner) give(rec *backend.Delivery) bool {
 	if rec.Redelivered {
 		return false
@@ -268,8 +268,8 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart waits for the record to ack, if the task began before that record was stored. It returns e, or GivenBack (no ack) if none
-// arrives.
+// endHeadStart finishes a task that began before its record was stored. The task needs the record in order to ack it, so this waits for the
+// record. It returns e, or GivenBack (do not ack) if the record never arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:

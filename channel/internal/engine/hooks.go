@@ -36,7 +36,7 @@ type Hooks struct {
 	OfferLink func(Task, *flow.Step) (StepLink, error)
 	// Admit returns a permit to call a step that has a per-key limit, or else an Outcome that makes the event wait.
 	Admit func(Task, *flow.Step) (Permit, Outcome)
-	// CountWaiting returns how many runs wait at a subscription, as in Status.
+	// CountWaiting returns how many runs wait at a subscription: for a late answer, in a join, and for a per-key limit.
 	CountWaiting func(uid string) (unanswered, unjoined, limited int64)
 	// ReadInbox consumes a subscription's inbox. It blocks until Inbox.Read returns.
 	ReadInbox func(Inbox)
@@ -53,20 +53,20 @@ type Hooks struct {
 // Work processes a task's event at a step. Both step kinds and checks have this signature.
 type Work func(Task, *flow.Step) Outcome
 
-// Detour is work that a subsystem must do before delivery continues, such as adding an answer to a join: see LegState.Detour.
+// Detour is extra work that a task does for a subsystem before delivery continues, such as adding an answer to a join.
 type Detour interface {
-	// Host returns the UID of the subscription that owns the stored state changed by this Detour.
+	// Host returns the UID of the subscription at which the work is done, such as the one that owns the join.
 	Host() string
 }
 
-// Lease is a task's exclusive right to process some stored state, such as the events that a join has collected. The task calls Settle just
-// before it acks its own record. After a crash before Settle, the state and the record are both processed again.
+// Lease gives one task the exclusive right to process stored state, such as the events that a join has collected. The task calls Settle and
+// then acks its record. If it crashes before Settle, both the state and the record are processed again.
 type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns when the work under this lease became due, and when this process became the leader. The due time is set only for a
-	// task that was started just for that work, and is zero for others.
+	// Since returns two times. "due" is when the leased work became due; it is zero unless the task was started just for that work. "led"
+	// is when this process became the leader.
 	Since() (due, led time.Time)
 	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
@@ -85,11 +85,11 @@ type Permit interface {
 // Link is a callback URL that is sent with an attempt, so that the target can answer later.
 type Link interface {
 	Attach(*egress.Request)
-	// Detach removes the URL from the answer or error, so that whoever reads those does not learn the URL.
+	// Detach removes the callback URL from the answer or error, so that the URL does not leak.
 	Detach(egress.Result) egress.Result
 }
 
-// StepLink is the Link of a step.
+// StepLink is a callback URL with which a step can respond 202 now and post its answer later.
 type StepLink interface {
 	Link
 	// Promised returns the outcome of an attempt that the step answered with 202 Accepted.
@@ -100,9 +100,9 @@ type StepLink interface {
 type Branches interface {
 	// AddEntry adds headers to a record that enters a channel.
 	AddEntry(*flow.Channel, *backend.Record)
-	// TakenBy returns e's Context with s recorded as the branch that e entered. It is called before s hands e to a nested flow.
+	// TakenBy is called before branch s passes e to a nested flow. It returns e's Context, updated to say that s will answer later.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
-	// Answered offers s's answer to a join, and returns Undecided if no join takes it. The answer may be nil.
+	// Answered passes the answer of s, which may be nil, to the join that expects it. It returns Undecided if there is no such join.
 	Answered(s *flow.Step, e, answer *event.Event) Outcome
 	// LeftOut returns the outcome of an event whose branch was removed.
 	LeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
@@ -139,15 +139,14 @@ type Cancellations interface {
 
 // Waker starts sleeping steps ahead of their events.
 type Waker interface {
-	// Calls tells the Waker that e is about to be sent. Later, when the target has a free slot for the request, that time is stored in
-	// *called. Calls returns nil if no step of the flow can scale to zero.
+	// Calls tells the Waker that e is about to be sent. The request may be queued first; *called is set to the time when it leaves the
+	// queue. Calls returns nil if no step of the flow can scale to zero.
 	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
-	// Delayed tells the Waker that e will be delivered to s after the duration "left". It returns how soon to call Delayed again, which is
-	// at most "left".
+	// Delayed announces that e is due at s after the given delay. It returns how soon to call Delayed again, at most that delay.
 	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration
 }
 
-// Visit is a call that a Waker tracks.
+// Visit tells the Waker how a request that was announced with Waker.Calls went.
 type Visit interface {
 	// Called reports the result of a step, and returns how long the call waited for a pod. A pod may run several steps in one visit.
 	Called(h *flow.Hop, took time.Duration, res *egress.Result) (coldStart time.Duration)

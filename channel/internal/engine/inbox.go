@@ -82,10 +82,10 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour is optional work to do before the step is called. A job whose Detour implements Lease has no stored record: its Record is a
-	// placeholder, used only to derive deduplication keys.
+	// Detour is optional work to do before the step is called. If it is a Lease, Record is a dummy that exists in no log, and serves only
+	// to derive deduplication keys.
 	Detour Detour
-	// Settle, if set, replaces Ack for a Record that was not read from the inbox. Settle is retried until it succeeds.
+	// Settle, if set, is called instead of Ack, and retried until it succeeds. Set it if Record did not come from the inbox.
 	Settle func(context.Context) error
 	// Permit is set if the task is started because a per-key limit now allows its call.
 	Permit Permit

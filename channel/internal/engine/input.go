@@ -37,7 +37,7 @@ type input struct {
 	ahead *headStart // set while the task runs before its record is stored; rec is then a placeholder
 }
 
-// checkpoint names an intermediate state of the task's event: see TaskWriter.Checkpoint.
+// checkpoint names a state of the task's event, and holds a callback to run once that state is stored: see TaskWriter.Checkpoint.
 type checkpoint struct {
 	name string
 	mark func() error
@@ -68,8 +68,8 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		// The progress header and the record disagree on whether the step has answered. So the header is forged, or signed with an old
-		// key. Discard the progress, and run the step again.
+		// A record should contain an answer exactly if its progress header says that the step has answered. This header must be forged, or
+		// signed with an old key. Ignore it, and run the step again.
 		in.progress = nil
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
@@ -117,7 +117,7 @@ type Input struct {
 	Window              int
 	// Ahead means that the task started before its record was stored, so Record is a placeholder.
 	Ahead bool
-	// Lease is nil unless the task holds one.
+	// Lease is the task's exclusive right to process stored state, such as a join's events. It may be nil.
 	Lease Lease
 	// Permit is Job.Permit, if a Job started the task.
 	Permit Permit
@@ -134,7 +134,7 @@ func (in *input) view() Input {
 	}
 }
 
-// Position uniquely identifies the record by log incarnation, partition and offset.
+// Position uniquely identifies the record. It includes the log's incarnation, because a recreated log reuses offsets.
 func (in Input) Position() []string {
 	return []string{string(in.Record.Incarnation), strconv.Itoa(int(in.Record.Partition)), strconv.FormatUint(in.Record.Offset, 10)}
 }
@@ -173,9 +173,9 @@ type Origin struct {
 	Again bool
 }
 
-// Origin returns when the record became due, and whether a process may have worked on it before. A redelivery normally implies that, but
-// not for a delayed record in a side log. Such a record is redelivered just because the runner left it unacked while waiting for its due
-// time.
+// Origin returns when the record became due, and whether a process may already have worked on it. A redelivery normally indicates earlier
+// work. Delayed records in a side log are the exception: runners leave them unacked until they are due, so they can be redelivered
+// untouched.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -194,8 +194,8 @@ func (in Input) Origin() Origin {
 // done so. Pass the time at which this process received the record, and Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	// A redelivery suggests that another process was working on the record until now. The exception is a redelivery right at the due time:
-	// there a runner only slept until the record was due, without acking it.
+	// If the record was redelivered, assume that another process was working on it until now. But if a delayed record has only just become
+	// due, the other process was merely waiting for it.
 	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait {
 		return received
 	}

@@ -64,12 +64,12 @@ type intentNote struct {
 	intentName `json:"-"`
 	// Token identifies the task that created the intent.
 	Token string `json:"token"`
-	// Record is a hash that identifies the log record for which the call is made. If another task holds a duplicate of that record, that
-	// task waits for the call's outcome, but not past Deadline.
+	// Record is a hash that identifies the log record that caused the call. If the event was stored twice, the task of the other record
+	// waits for this call to end, until Deadline at the latest.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
-	// Route is a hash of the answer's next destination. Finished means that the answer is safely stored, so a duplicate event with the
-	// same Route can be discarded.
+	// Route is a hash of where the call's answer goes next. Finished is set once the answer is safely stored. From then on, a duplicate of
+	// the event is discarded if its answer would go to the same place.
 	Route    string `json:"route"`
 	Finished bool   `json:"finished,omitempty"`
 }
@@ -86,8 +86,8 @@ type intentStore struct {
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// unsent holds the tokens of intents that a store error may have left behind, although their call was never sent. By its token, a
-	// retry recognizes such a leftover as its own.
+	// After a store error, an intent may exist although its call was never sent. unsent remembers the tokens of these intents, so that the
+	// retry recognizes the intent as its own and may still make the call.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -102,7 +102,7 @@ func newIntentStore(store *claimcheck.Checkroom) *intentStore {
 	return &intentStore{store: store, added: make(chan struct{}, 1)}
 }
 
-// create stores the intent, and returns nil if the caller may make the attempt. It fails if the attempt was already started.
+// create stores the intent. The call may be sent only if create returns nil. It fails if any task has already started this attempt.
 func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -125,14 +125,14 @@ func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	return errIntentCutOff
 }
 
-// withdraw deletes the caller's own intent, so that the attempt can be made again. It ignores the cancellation of ctx.
+// withdraw deletes an intent that this task created, so that the attempt can be made again. It ignores the cancellation of ctx.
 func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
 	if s.delete(context.WithoutCancel(ctx), i.intentName) != nil {
 		s.keepToken(i)
 	}
 }
 
-// finish records that the call's answer is safely stored. If that fails, a duplicate event cannot learn how the call ended.
+// finish records in the intent that the call's answer is safely stored. This tells duplicates of the event how the call ended.
 func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -220,8 +220,8 @@ const IntentNeed = "to store the intent of a call that is not repeatable"
 
 // Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
 type Intent struct {
-	// Logged is set for a workflow that records its calls itself. That record already guards against duplicate events, so the Intent need
-	// not delay or discard them.
+	// Logged is set if the call belongs to a workflow that keeps its own log of calls. That log already handles duplicate events, so the
+	// Intent need not delay or discard them.
 	Logged bool
 
 	sender   *sender
@@ -254,7 +254,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}}
 }
 
-// Guard calls send, which must send req, and ensures that the intent is stored first. Any goroutine may call it.
+// Guard ensures that the intent is stored before req goes out. The callback must send req. Any goroutine may call Guard.
 func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egress.Result) egress.Result {
 	if i == nil || i.stored { // nothing to store: the call is repeatable, or this is the same attempt, resent after a 401
 		return send()
@@ -296,8 +296,8 @@ func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End records the attempt's result, and must run on the task's goroutine. The stored intent normally stays, so that a redelivery cannot
-// repeat the call. If the server did not act on the call, pass again=true to delete the intent and allow the same attempt again.
+// End records the attempt's result. Call it on the task's goroutine. The intent stays in the store, so that a redelivery cannot repeat the
+// call. Pass again=true if the server did not act on the call: End then deletes the intent, so that the call can be resent.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
@@ -309,16 +309,16 @@ func (i *Intent) End(res *egress.Result, again bool) {
 	}
 }
 
-// forgetAnswers marks all intents as unanswered. It is called when a task starts over, which discards the answers to its calls.
+// forgetAnswers is called when a task starts over and loses its calls' answers. It keeps those calls from being marked as finished.
 func (snd *sender) forgetAnswers() {
 	for _, i := range snd.intents {
 		i.answered = false
 	}
 }
 
-// finishIntents records that the task's at-most-once calls are complete, so that duplicates of the event are discarded. A call is not
-// complete while its answer waits in a side log. If that answer proves unreadable, the event starts over, and must not be taken for a
-// duplicate.
+// finishIntents marks the task's at-most-once calls as finished, so that duplicates of the event are discarded from now on. It does not do
+// so for an answer that has only reached a side log. If that answer turns out to be unreadable, the event starts over, and would be
+// discarded as its own duplicate.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return
@@ -330,7 +330,7 @@ func (snd *sender) finishIntents(ending flow.Ending) {
 	}
 }
 
-// sawCopy reports whether the event was delivered twice, and the other delivery has already begun one of its unrepeatable calls.
+// sawCopy reports whether the task found that another delivery of the same event had already started an at-most-once call.
 func (snd *sender) sawCopy() bool {
 	return slices.ContainsFunc(snd.intents, func(i *Intent) bool { return !i.stored })
 }

@@ -41,8 +41,9 @@ type keyQueue struct {
 	numbers []uint64 // sequence numbers, ascending
 	due     int64    // when the key's first event is due; Unix nanoseconds
 	missed  int      // the number of side log scans that did not find the first event
-	// seeking is when a scan began to requeue the key's later events in order to reach its first event, or 0. From then on the queue
-	// takes no new events until closedUntil: see task.letsQueueDrain. Both are Unix nanoseconds.
+	// The key's first event may lie behind its later events in the side log. A scan must then requeue those to reach it. seeking is when
+	// that search began, or 0. During the search, and afterwards until closedUntil, new events wait in memory instead of joining the queue:
+	// see task.letsQueueDrain. Both are Unix nanoseconds.
 	seeking, closedUntil int64
 }
 
@@ -53,8 +54,8 @@ const neverDue = math.MaxInt64
 // may still be being written, or lie beyond the end of the scan.
 const maxMissed = 16
 
-// newKeyQueues returns empty queues for a leadership term. The label marks the records that this process writes. Pass known=true if the
-// side log is empty, so that there is nothing to load.
+// newKeyQueues returns empty queues for one term as leader. This process writes the label into its records, to recognize them later. Pass
+// known=true if the side log is empty, so that there is nothing to load.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
@@ -65,11 +66,11 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	return l
 }
 
-// numberHeader holds an event's sequence number and the label of the process that stored it.
+// numberHeader holds "number;label". The number orders the events of a key, and the label says which process wrote the record.
 const numberHeader = "sidestep-number"
 
-// redrivenHeader marks a redriven event in a key queue. redrivenLabel is the suffix of that event's numberHeader, until the leader
-// rewrites the record.
+// A redrive into an ordered side log marks its records in two ways. It adds redrivenHeader, which stays. It also ends numberHeader with
+// redrivenLabel, which the leader replaces when it requeues the record.
 const redrivenHeader, redrivenLabel = "sidestep-redriven", ";redriven"
 
 func (l *keyQueues) header(number uint64) backend.Header {
@@ -78,8 +79,8 @@ func (l *keyQueues) header(number uint64) backend.Header {
 	return backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + ";" + l.label}
 }
 
-// enter returns r's sequence number and whether this process stored r. If another process stored r, enter adds r to the queue for
-// r's key.
+// enter adds a record from the side log to its key's queue, and returns its sequence number. If this process wrote the record, it was
+// queued at that time, so enter adds nothing and returns own=true.
 func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	text, label, _ := strings.Cut(flow.HeaderValue(r, numberHeader), ";")
 	number, _ = strconv.ParseUint(text, 10, 64) // 0 if the header is missing
@@ -92,8 +93,7 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	return l.put(r.Key, number, flow.Due(r)), false
 }
 
-// relabel changes the label by which this process recognizes the records that it wrote. All existing records then look like another
-// process's.
+// relabel changes the label that this process writes into its records, so that it no longer recognizes earlier records as its own.
 func (l *keyQueues) relabel(label string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,8 +128,8 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	return number
 }
 
-// next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
-// It is even, because a redrive picks odd numbers at the same time.
+// next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number. It is always even,
+// so that it cannot collide with a concurrent redrive, which uses odd numbers.
 func (l *keyQueues) next() uint64 { return max(l.last+2, uint64(time.Now().UnixNano())) &^ 1 }
 
 // aheadBelow is the sequence number below which an event jumps the queue. Such events are numbered in Unix microseconds, and ordinary
@@ -149,7 +149,7 @@ func (l *keyQueues) has(key string) bool {
 	return ok
 }
 
-// of returns a key's queue, and whether it has one. The caller must not read the queue's numbers.
+// of returns a shallow copy of a key's queue, if there is one. Do not read its numbers slice, which is guarded by l.mu.
 func (l *keyQueues) of(key string) (keyQueue, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,8 +272,8 @@ func (l *keyQueues) remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// takeFirst removes r from its key's queue if r is at the front. Otherwise it prepares r to be appended to the log again, and returns
-// false.
+// takeFirst lets a rollback take each key's events out of the side log in order. If r is first in its key's queue, takeFirst dequeues it
+// and returns true. Otherwise it updates r so that the caller can append r to the side log again.
 func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	number, _ := l.enter(r)
 	l.mu.Lock()
@@ -289,8 +289,8 @@ func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	return false
 }
 
-// survey recomputes the earliest due time after a side log scan that began at "since". It reports whether a queued event seems to be
-// missing from the log: it is due, yet more than maxMissed scans have not found it.
+// survey recomputes the earliest due time after a scan of the side log. Pass the scan's start time. It returns true if a queued event seems
+// to be lost, because more than maxMissed scans have failed to find it since it became due.
 func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -306,7 +306,7 @@ func (l *keyQueues) survey(since time.Time) (missing bool) {
 	return missing
 }
 
-// left returns the number of queued events and the earliest due time. That time is neverDue if every key's first event is in flight.
+// left returns how many events are queued, and when the next is due. The time is neverDue if all keys have an event in flight.
 func (l *keyQueues) left() (events int, due int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

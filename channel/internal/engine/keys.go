@@ -12,10 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Idempotency keys derive from the flow.Run and the step's identity, so crashes, edits and new event ids do not change them.
+// An idempotency key is derived from the flow.Run and the step's identity. It thus survives crashes, flow edits and changed event ids.
 
-// idempotencyKey returns the Idempotency-Key for sending e, or "" if the target has disabled keys. The leg says whether e goes to step s,
-// to its reply address or to its dead letter sink. Pass the flow version under which e was stored as "were".
+// idempotencyKey returns the Idempotency-Key for sending e to step s, to its reply address or to its dead letter sink, as selected by leg.
+// The argument "were" is the flow version stored with e. The result is "" if the target has disabled keys.
 func idempotencyKey(s *flow.Step, were flow.Steps, leg flow.Leg, target *egress.Target, e *event.Event) string {
 	switch run := &flow.ContextIn(e).Run; {
 	case target.NoKey:

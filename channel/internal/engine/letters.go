@@ -38,8 +38,8 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether a dead letter must stay with us until a missing signing key is restored. Without the key, the sink would get
-// the event without its data and Context, and could never resend it whole.
+// awaitsKey reports whether to store a dead letter instead of sending it to the sink, because we lack the key that it was signed with.
+// Until that key is restored, the sink would get the event without its data and Context, and could never resend it whole.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -78,7 +78,7 @@ func (t *task) withoutPayload(err error) Outcome {
 //
 //	failed --> publish to <log>//<uid>/dead-letters --> settle its record
 //
-// Package letters lists, redrives and drops these events.
+// Package letters lists, redrives and drops the stored dead letters.
 
 var errKeepNone = errors.New("the settings have none kept")
 
@@ -134,7 +134,8 @@ func (out *writer) keepLetter(s *flow.Step) error {
 	p := flow.Progress{Leg: flow.ToDeadLetter}
 	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
 	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
-	// Another process may have stored the same dead letter before it died. An outage of the payload store must not hold up this letter.
+	// Another process may have stored the same dead letter before it died. Record that, so that dropping one copy does not delete the run's
+	// files. Ignore errors, because a payload store outage must not block the dead letter.
 	if s.Workflow != nil && !out.in.view().OthersUntil(out.in.received, eng.hooks.LastDeathAfter).IsZero() {
 		_ = eng.Letters.NoteCopy(out.r.work, s, h.Event)
 	}
@@ -178,7 +179,8 @@ func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record, number uin
 	return sidelog.Queues(backend.PartitionOf(r, true, max(s.Channel.Partitions, 1)))
 }
 
-// Reopen clears the failure stored for the event's caller, before a redrive. A calling workflow is skipped: it has handled the failure.
+// Reopen is called before a dead letter is redriven. It clears the failure that was stored as the answer for the event's sender. If the
+// sender is a workflow, the failure stays, because the workflow has already handled it.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
 	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
@@ -200,7 +202,7 @@ func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Reque
 	return sender.Send(ctx, req, s.Policy.Format, e.eng.Timeout(s))
 }
 
-// retain keeps the task's original event for later replay, if delivery succeeded. Pass the flow version under which s was called.
+// retain stores the task's input event for later replay, if delivery succeeded. "steps" is the flow version at the time s was called.
 func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return

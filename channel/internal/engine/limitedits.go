@@ -5,13 +5,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// followLimits tells the Sender the limits of a new table, because queued requests still refer to the targets of an older table.
+// followLimits gives the Sender the new table's limits for each service. Otherwise queued requests would keep the old limits.
 func (eng *Engine) followLimits(former, v *flow.View) {
 	client, ours := eng.Sender.(*egress.Client)
 	if !ours {
 		return
 	}
-	// Steps may disagree about a service. A limit then wins over no limit, and a current step wins over a removed step.
+	// Steps that call the same service may set different limits. Prefer a limit to none, and a current step's to a removed step's.
 	targets := map[egress.Origin]*egress.Target{}
 	for s := range v.Steps() {
 		wasLimited := false

@@ -11,18 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file divides the memory Budget among holders whose usage grows after admission, such as workflow runs. A holder may grow
-// without waiting if, afterwards,
+// This file limits the memory of work that grows after it has started, such as workflow runs. Each run has a MemoryHolder, and may
+// take more memory without waiting if, afterwards,
 //
-//   - its step holds no more than the free memory,
-//   - its namespace holds no more than three times the free memory, so that one step cannot starve its neighbours, and
+//   - its step uses no more memory than remains free,
+//   - its namespace uses no more than three times what remains free, so that one step cannot starve its neighbours, and
 //   - the Budget is not exceeded.
 //
-// Waiting holders release nothing, so they could deadlock. To prevent that, the largest waiter may exceed a share once the
-// running holders use little of that share. That waiter stays the largest holder, so it runs to completion while the others wait.
+// These three limits are called shares. A run keeps its memory while it waits for more, so runs could deadlock. To prevent that, the
+// largest waiting run may exceed a share once the active runs use little of it. That run stays the largest, so it finishes while the
+// others wait.
 //
-// The largest holder may even exceed the whole Budget. Even then, other uses can still get an eighth of the Budget, and
-// namespaces that hold little may keep growing until all holders together reach 1.5 times the Budget.
+// The largest run may even exceed the whole Budget. An eighth of the Budget still stays available for other purposes. Namespaces that
+// use little memory may also keep growing, until all runs together use 1.5 times the Budget.
 
 // MemoryShares tracks the memory use of all steps and namespaces. Create it with NewMemoryShares.
 type MemoryShares struct {
@@ -89,12 +90,12 @@ func (s *MemoryShares) Waiting() int {
 	return len(s.waiters)
 }
 
-// MemoryHolder holds part of a step's memory share. Set its fields before first use, and release all bytes with Grown when done.
-// It is safe for concurrent use.
+// MemoryHolder accounts for the memory of one consumer, such as a workflow run, against its step's and namespace's limits. Set its fields
+// before first use. When done, release all bytes by passing a negative number to Grown. It is safe for concurrent use.
 type MemoryHolder struct {
 	Shares          *MemoryShares
 	Namespace, Step string
-	// Beside counts the step's other use of the Budget, such as its records in flight.
+	// Beside counts the bytes that the step uses outside any MemoryHolder, for example for its records in flight.
 	Beside *atomic.Int64
 
 	held  int64
@@ -162,7 +163,7 @@ func (h *MemoryHolder) Grown(n int64) {
 	s.grant()
 }
 
-// fits reports whether a share has room for n more bytes.
+// fits reports whether n more bytes stay within the given memory limit: the step's, the namespace's or the global one.
 func (h *MemoryHolder) fits(of *memoryShare, n, free int64) bool {
 	switch held := of.held + n; {
 	case held <= guaranteedShare:
@@ -184,8 +185,8 @@ func (h *MemoryHolder) isModest(n int64) bool {
 	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
-// free returns how many bytes are really free, which may be negative. Not all memory in use is charged to the Budget, so the uncharged
-// part is subtracted here.
+// free returns how many bytes are really free, which may be negative. MemoryHolders charge at most 7/8 of the Budget, even if they use
+// more, so their excess is subtracted here.
 func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adjusts h's byte count and its number of blocked Grow calls. h.Shares.mu must be held.
@@ -236,7 +237,7 @@ func (s *MemoryShares) leave(of *memoryShare) {
 	}
 }
 
-// grant unblocks every waiter that may proceed, largest holder first. s.mu must be held.
+// grant unblocks every Grow call that may proceed, starting with those that already hold the most memory. s.mu must be held.
 func (s *MemoryShares) grant() {
 	if len(s.waiters) == 0 {
 		return
@@ -271,8 +272,8 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		// This memory share has room for w, so check the next one. In its step's own share (w.in[0]), though, w must not overtake a task
-		// that is already waiting.
+		// Check the step's limit (w.in[0]), the namespace's and the global one in turn. Even if w fits within its step's limit, it must not
+		// overtake a task of the same step that is still waiting.
 		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}

@@ -23,21 +23,22 @@ import (
 //	store the record with a Reservation --> First --+-- its own Reservation --> the event goes on
 //	                                                '-- another --------------> the record is settled
 //
-// A name is reserved only after its record is stored, so a crash cannot leave a name without a run. A redelivered record finds
-// its own reservation. Names are kept in the payload store, because not every backend can look up records by key.
+// We store the record first and reserve its name afterwards. The other way round, a crash could leave a name reserved for an event that
+// never runs. A redelivered record recognizes its own reservation. Names are kept in the payload store, because not every backend can look
+// up records by key.
 //
-// intents.go decides in the same way which task makes a call that must not be repeated.
+// intents.go uses the same technique to pick the task that makes an at-most-once call.
 
 // Reservation claims a name for a record, so that later records with that name count as duplicates. No field may contain a semicolon.
 type Reservation struct {
 	Namespace, Name string
-	// Entry distinguishes this record from others that request the same name.
+	// Entry is this record's unique ID. Duplicates have the same Name, but different Entries.
 	Entry string
 	// At is when the event was accepted. Two reservations conflict if their At times are less than Window apart.
 	At     time.Time
 	Window time.Duration
-	// Caller identifies the client that waits for the answer, if any. A duplicate gets that answer too only if its hash, Proof, is the
-	// same.
+	// Caller identifies the client that waits for the answer, if any. Proof is a hash of the event's data and sender. The sender of a
+	// duplicate may see the original's answer only if Caller or Proof matches.
 	Caller, Proof string
 	// Optional lets the event proceed unchecked if the payload store is unavailable.
 	Optional bool
@@ -89,9 +90,9 @@ const (
 	// nameSlack is how long a deduplication entry outlives its deduplication window, to allow for clock skew and for records that are read
 	// late.
 	nameSlack = time.Hour
-	// noteTimeout limits one payload store request for a small object, such as a name's reservation.
+	// noteTimeout is the timeout for accessing a small object in the payload store, such as a Reservation.
 	noteTimeout = 5 * time.Second
-	// rememberedNames is how many duplicate checks are cached, at least, so that delivery can reuse the check made at ingress.
+	// rememberedNames is the minimum size of the cache of duplicate checks. The cache lets delivery reuse the check made at ingress.
 	rememberedNames = 4096
 )
 
@@ -104,7 +105,7 @@ type UniqueNames struct {
 	recent, former map[string]*Reservation // two generations of cached results, keyed by Name + Entry
 }
 
-// First returns the earlier Reservation that c duplicates, or nil if c's record may proceed. The record must already be stored.
+// First tries to reserve c.Name. If c is a duplicate, it returns the original's Reservation, and otherwise nil. Store c's record first.
 func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, error) {
 	key := c.Name + c.Entry
 	first, err, _ := n.reserving.Do(key, func() (_ any, err error) {
@@ -141,8 +142,7 @@ func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation
 		return nil, err
 	}
 	held := parseReservation(string(text))
-	// Only another event's reservation makes c a duplicate, and only one made before c's deduplication window ended. An unreadable
-	// reservation (nil) is ignored.
+	// c is not a duplicate if the stored reservation is unreadable, is c's own, or was made after c's deduplication window ended.
 	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window {
 		return nil, nil
 	}

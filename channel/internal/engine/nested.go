@@ -57,7 +57,7 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 			Namespace: outer.Channel.Namespace, Name: to.Call, Entry: scope.Of(t.in.view().Position()...), At: time.Now(), Window: returnWindow,
 		}
 	}
-	// The outer step's input was not saved, so use the inner flow's last event in its place.
+	// The outcome needs the outer step's input event, which was not saved. Substitute the nested flow's last event.
 	entered := run.On(cmp.Or(answer, t.at.Event).With(to.Carried...))
 	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Position{Event: entered, Steps: steps, Travel: t.at.Travel})
 }
@@ -77,12 +77,12 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 	return o
 }
 
-// isForeign reports whether s is in a different namespace from the runner. The runner does no slow work for such a step, because
-// that would let one namespace tie up another's window and memory budget.
+// isForeign reports whether s belongs to a different namespace than the runner. The runner must leave slow work for such a step to the
+// step's own runner, or one namespace could use up another's in-flight slots and memory.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace hands another namespace's HTTP reply or dead letter to the runner of s, so that a slow request cannot tie up ours.
-// Undecided means that the event stays.
+// leaveNamespace handles a reply or dead letter that must be sent over HTTP for a step in another namespace. A slow request would tie up
+// our namespace's runner, so the event moves to the runner of s. It returns Undecided if this task should carry on.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

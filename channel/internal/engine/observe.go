@@ -25,7 +25,7 @@ type Span interface {
 	End(h *flow.Hop)
 }
 
-// BeginHop starts a span for h if there is a Tracer.
+// BeginHop starts a trace span for the call or log write h, if there is a Tracer.
 func (eng *Engine) BeginHop(h *flow.Hop) (s Span) {
 	if eng.Tracer != nil {
 		h.Event, s = eng.Tracer.Begin(h)
@@ -59,14 +59,14 @@ type UnderWay struct {
 	Pod string
 	// Timeout limits the attempt, counting from Called. 0 means no limit.
 	Timeout time.Duration
-	// Steps is how many steps a pod may run in this attempt, starting with Subscription. It is 0 for a direct call.
+	// Steps is how many consecutive steps a pod was asked to run, starting with Subscription. It is 0 for a direct call to one step.
 	Steps int
-	// Record is a subscription's UID: during the attempt, the stored copy of the event is in that subscription's log. Due is when that
-	// copy became ready for delivery.
+	// Record is the UID of the subscription that read the event's record. That is an earlier step if the event was passed on in memory. Due
+	// is when the record became ready for delivery.
 	Record string
 	Due    time.Time
-	// StoreNeed, if set, marks an entry that is no attempt. The event has come to this step in memory, and now waits for the payload
-	// store for the given reason.
+	// StoreNeed is set if no attempt is in flight, because the event is waiting for the payload store. It says why the store is needed.
+	// This applies only to events that reached the step in memory.
 	StoreNeed string
 
 	identity string // the called step's identity: see flow.Step.Identity
@@ -188,8 +188,8 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	rep.r.eng.attempts.add(u)
 }
 
-// awaitsStore lists the event, until rep.ends, if it waits for the payload store in the middle of a chain. Its record is still in the
-// log of the chain's first step, so nothing else tells which step the event has reached.
+// awaitsStore makes Engine.UnderWay show an event that was passed on in memory and now waits for the payload store. Its record is still in
+// an earlier step's log, so nothing else would show how far the event has got. rep.ends removes the entry.
 func (rep *reporter) awaitsStore() {
 	eng, at := rep.r.eng, rep.at
 	s, need := eng.Tables.Current().Step(at.uid), eng.Warner.StoreNeed(at.uid)

@@ -61,14 +61,14 @@ const (
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// readRest sets the pause after a side log scan, as a multiple of the time spent requeueing records. Each record counts as taking at
-	// least minReadCost.
+	// After a scan of the side log, the reader pauses readRest times as long as it spent requeueing records. It assumes that each record
+	// took at least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
-	// maxRequeued keeps the pauses between scans from stalling a busy key. A long scan is normally followed by a long pause. A scan that
-	// requeued fewer records than this per delivered event is exempt, because it spent its time calling the step.
+	// A scan that requeues fewer than maxRequeued records per delivered event spends its time mostly on calling the step. Its duration
+	// therefore does not lengthen the pause after it, which would stall a busy key.
 	maxRequeued = 32
-	// keyPoll is how often an event checks whether its key is still in use by an event from the other log (main or side).
+	// keyPoll is how often an event in the main log checks on a side log event with the same key that it waits for, or vice versa.
 	keyPoll = 20 * time.Millisecond
 )
 
@@ -125,7 +125,7 @@ func (o *order) begin() *keyQueues {
 	return nil
 }
 
-// beginFor is like begin, for a task of runner r. The side log's runner may use the queues while they are still loading.
+// beginFor returns the per-key queues, like begin. If r reads the side log, it gets them even while they are still loading.
 func (o *order) beginFor(r *runner) *keyQueues {
 	if !r.sideLog {
 		return o.begin()
@@ -150,7 +150,7 @@ func (o *order) end() {
 	}
 }
 
-// replace waits until no event is being stored, and sets the queues to f's result.
+// replace swaps the per-key queues for f's result. It first waits until every task that is using them has called o.end.
 func (o *order) replace(f func(*keyQueues) *keyQueues) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -171,7 +171,7 @@ func (o *order) replace(f func(*keyQueues) *keyQueues) {
 	l = f(l)
 }
 
-// await is like beginFor, but waits until the queues are loaded. If it returns nil, r must return its records to the broker.
+// await is like beginFor, but waits until the per-key queues are loaded. If it returns nil, r must leave its records for redelivery.
 func (o *order) await(r *runner) *keyQueues {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: subscribePause}
 	for r.session.Err() == nil {

@@ -11,7 +11,7 @@ import (
 
 // This file scans the side log of an ordered subscription: see type order.
 
-// prepare returns an error if there is no reason to read the side log now.
+// prepare sets up the runner for a scan of the side log. It returns an error if no scan should start now, usually errNotDue.
 func (o *order) prepare(side *runner) error {
 	side.mayBeDue.Store(false)
 	l, err := o.load(side.fetch)
@@ -94,9 +94,9 @@ func (o *order) read(side *runner) error {
 	}
 }
 
-// trackLoading detects when the key queues are fully loaded, and is called for each scanned record. The scan appends each record to the
-// same log again, so it is complete when it reads one of its own writes. A move of the log to another backend breaks that test, and
-// restarts the scan.
+// trackLoading is called for each record while a scan rebuilds the per-key queues. The scan appends every record to the same log again, so
+// it has seen them all once it reads a record that it wrote itself (own). That does not hold if the log has moved to another backend
+// meanwhile, so the scan then starts over.
 func (o *order) trackLoading(side *runner, at *scan, own bool) {
 	term := uint64(1)
 	if sub, ok := side.sub.(backend.Leader); ok {

@@ -13,12 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
-// The side log can hold older events of a key that the leader's queues lack. A new event must not overtake them:
+// A new event must not overtake older events with the same key. In two cases, the side log holds an older event that is missing from
+// the leader's in-memory queues:
 //
-//   - Any process may redrive events into the side log. So the leader browses the log's new records before it ranks an event,
-//     unless it did so within letters.RedriveNotice before the event arrived. A redrive waits that long before it returns.
-//   - The ack of a queue's last event may be lost while acks in the channel's log survive. That event would be repeated after
-//     newer events. So the key's next event waits until the broker has processed the ack.
+//   - Another process has redriven a dead letter into the side log. So the leader looks for new records there before it delivers an
+//     event. A look up to letters.RedriveNotice before the event arrived is enough, because a redrive waits that long before it returns.
+//   - The key's last queued event was delivered, but its ack was lost. It would be redelivered after newer events from the channel's
+//     log. So the key's next event waits until the broker has processed that ack.
 
 // maxAckWait is how long a key's next event waits for a reachable broker to process the previous ack. Without a limit, a record that
 // the broker never removes would block its key forever.
@@ -40,8 +41,8 @@ type sentAck struct {
 	at     time.Time
 }
 
-// receive is like keyQueues.enter, but also marks rec as read. Otherwise findRedriven could queue rec again after its event was
-// delivered.
+// receive adds rec to its key's queue, like keyQueues.enter. It also remembers rec's offset, so that findRedriven does not queue the event
+// again after it was delivered.
 func (l *keyQueues) receive(rec *backend.Delivery) (number uint64, own bool) {
 	l.side.mu.Lock()
 	defer l.side.mu.Unlock()
@@ -71,8 +72,8 @@ func (o *order) browse(ctx context.Context, after backend.Position, show func(*b
 	return nil
 }
 
-// findRedriven searches the side log for redriven events, and adds them to their keys' queues. It covers all redrives that finished by
-// the given time. It returns false if it cannot read the log.
+// findRedriven adds dead letters that were redriven into the side log to their keys' queues. It is sure to find those whose redrive had
+// finished by the given time. It returns false if it cannot read the log.
 func (o *order) findRedriven(ctx context.Context, l *keyQueues, by time.Time) bool {
 	s, since := &l.side, by.Add(-letters.RedriveNotice)
 	if s.hasLookedSince(since) {
@@ -107,7 +108,7 @@ func (o *order) findRedriven(ctx context.Context, l *keyQueues, by time.Time) bo
 	return err == nil
 }
 
-// isSettled reports whether the broker has processed the acks of a key's events in the side log.
+// isSettled reports whether the broker has processed the ack of a key's last side log event, so that the key's next event may run.
 func (o *order) isSettled(ctx context.Context, l *keyQueues, key string) bool {
 	s := &l.side
 	s.mu.Lock()

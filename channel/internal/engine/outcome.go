@@ -11,12 +11,12 @@ import (
 // Outcome is the result of one leg (stage) of a delivery, such as calling the step. task.route chooses the next leg from it.
 type Outcome struct {
 	Verdict Verdict
-	// Step and Position are set if the leg moved the event to another step. Verdict then refers to that step.
+	// Step and Position are set if the event has moved to another step. Verdict then says what happened at that step.
 	Step     *flow.Step
 	Position Position
 	// Earlier means that the step received the event some time ago, so the flow may have been edited since.
 	Earlier bool
-	// Unrepeatable means that the leg called a step that must not run twice.
+	// Unrepeatable means that a step that must not run twice was called.
 	Unrepeatable bool
 
 	Answer   *event.Event

@@ -23,7 +23,7 @@ import (
 // delivered when the subscription resumes.
 const HeldPurpose = sidelog.Paused
 
-// errPaused cancels the wait for a slot when the step is paused. It wraps ErrStopped, so that observers do not count a failure.
+// errPaused cancels a queued request when its step is paused. It wraps ErrStopped, so that observers do not count a failure.
 var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", ErrStopped)
 
 // suspend gracefully stops a runner whose subscription is paused or reassigned to another process. eng.mu must be held.

@@ -30,8 +30,8 @@ type answerWrites struct {
 	lost     atomic.Uint64
 }
 
-// due returns when to try storing a pending answer again. A failure to store any answer postpones all of them, so that few are read from
-// the side log during an outage.
+// due returns when to retry writing the answer in rec to the payload store. Each failed write postpones all waiting answers, so that we do
+// not keep rereading the side log during an outage.
 func (w *answerWrites) due(rec *backend.Delivery) time.Time {
 	if at := w.failedAt.Load(); at != nil && at.After(rec.Stored) {
 		return at.Add(answerPause)
@@ -142,9 +142,9 @@ func (t *task) storePending() {
 	}
 }
 
-// The record of a pending answer is not a CloudEvent: it holds a pendingNote as JSON, plus the answer event, if any. The note decides
-// which caller gets the answer, so it is signed, using a progress header. That header also has a due time far in the future, so that older
-// releases (stored format 5) never process the record.
+// The side log record of a waiting answer is not a CloudEvent. It holds a pendingNote as JSON, plus the answer event, if any. The
+// pendingNote says who gets the answer, so it must be signed. We reuse the signed retry progress header for that, and set its due time far
+// in the future, so that older releases (stored format 5) never process the record.
 
 // PendingAnswersPurpose names the side log of answers that wait for the payload store. The prefix "retry-later" makes older
 // releases preserve that log, as they do for delayed events.

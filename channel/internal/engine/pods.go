@@ -21,10 +21,10 @@ type Pods interface {
 	Run(ctx context.Context, r *PodRun) PodResult
 }
 
-// PodPlanner optionally lets Pods predict whether a chain will find a pod. By default the engine assumes so, and streams no answers to its
-// steps.
+// PodPlanner is an optional interface of Pods. The engine streams answers from step to step only if no pod can run those steps together.
+// PodPlanner lets it ask in advance; otherwise it assumes that such a pod exists.
 type PodPlanner interface {
-	// Holds reports whether Run may find a pod that hosts the first steps of c. For the timeout, see PodRun.AttemptTimeout.
+	// Holds reports whether a pod may be available to run the first steps of c. For the timeout, see PodRun.AttemptTimeout.
 	Holds(c *flow.Chain, attemptTimeout time.Duration) bool
 }
 
@@ -44,7 +44,7 @@ type PodRun struct {
 	Budget time.Duration
 	// AttemptTimeout applies to steps whose policy has no timeout.
 	AttemptTimeout time.Duration
-	// Room is the maximum record size, in bytes, of an event between two steps. Larger events could not be stored. 0 means no limit.
+	// Room is the largest record, in bytes, that the engine could store. The pod must not pass on a larger event. 0 means no limit.
 	Room int
 	// ReplyOwner and ReplyMemory determine where a large answer is kept: see egress.Request.
 	ReplyOwner  string
@@ -67,7 +67,7 @@ const (
 	NotRun PodOutcome = iota
 	// PodCompleted means that PodResult.Ran steps succeeded. PodResult.Event is the last answer; if it is nil, the chain has ended.
 	PodCompleted
-	// PodSpilled means that the pod stopped at the step with index PodResult.Ran. If the index is 0, the first step failed.
+	// PodSpilled means that the pod ran PodResult.Ran steps, and stopped at the next one. If Ran is 0, the first step failed.
 	PodSpilled
 	// PodLost means that the pod's response is missing or incomplete. Some steps may have run.
 	PodLost
@@ -80,20 +80,20 @@ type PodResult struct {
 	Pod, PodName string
 	// Ran is the number of steps that succeeded.
 	Ran int
-	// Order lists the steps that ran, plus any step at which the pod stopped. It is set only if the path can vary (Chain.Followers).
+	// Order is set if the pod chose its steps by Trigger filters (Chain.Followers). It lists those that ran, then any that it stopped at.
 	Order []*flow.Subscription
 	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
 	Event *event.Event
 	// Discarded means that the last step answered with a body that is not a CloudEvent, which was dropped.
 	Discarded bool
-	// Entered is the last step's input, which goes to the dead letter sink if an external reply fails. Steps that lack either may leave it
-	// nil.
+	// Entered is the last step's input. It becomes the dead letter if the answer cannot be sent to an external reply address. It may be nil
+	// unless the step has both such an address and a dead letter sink.
 	Entered *event.Event
 	// Took holds the duration of each step that was called, including a failed one.
 	Took []time.Duration
 	// Moved is the time spent transferring large data to, within and from the pod.
 	Moved time.Duration
-	// Referred has bit n set if the step of Took[n] got its data by reference.
+	// Referred is a bit mask, indexed like Took, of the steps that got a download URL instead of the event's data.
 	Referred uint64
 	// Reason is why the pod stopped early, if Outcome is PodSpilled.
 	Reason flow.SpillReason
@@ -110,8 +110,9 @@ type PodResult struct {
 //	                                                    |-- PodSpilled ----> the next step, elsewhere
 //	                                                    '-- PodLost -------> the steps are called again, one by one
 
-// offer returns how many steps, from s on, a pod may run. At-most-once steps are excluded: if the pod dies, we cannot tell which ran. So
-// are steps mirrored to a shadow service, which needs an input that pods do not return.
+// offer returns how many steps, starting with s, a pod may run. It stops before an at-most-once step, because if the pod died we could not
+// tell whether that step ran. It also stops before a step that is mirrored to a shadow service, because the pod would not return the input
+// that the shadow needs.
 func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	c := s.Chain
 	if ch.stepwise || ch.r.eng.Pods == nil {
@@ -177,7 +178,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	if res.Outcome == NotRun {
 		return PodResult{}
 	}
-	// Remove our payload URLs from the answer. A step may echo a URL that it received in an earlier call outside the pod.
+	// A step may echo a payload URL that we sent it in an earlier, direct call. Remove such URLs from the answer.
 	if res.Event, err = eng.Claims.Returned(t.r.work, res.Event, payload.Handed{Event: h.Event, Owner: run.ReplyOwner}); err != nil {
 		res.Outcome, res.Err = PodLost, err
 	}
@@ -194,7 +195,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 
 var errNoPod = errors.New("no pod took the event")
 
-// endOffer ends the trace span that was opened for a pod, if no pod was found and no direct call took the span over.
+// endOffer ends a leftover trace span. runInPod leaves its span open if no step was called, so that a direct call can reuse it.
 func (snd *sender) endOffer() {
 	if o := snd.offered; o != nil {
 		snd.offered, o.hop.Took, o.hop.Result = nil, time.Since(o.hop.Start), &egress.Result{Err: errNoPod}
@@ -205,8 +206,8 @@ func (snd *sender) endOffer() {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod readies an event that a pod returned for further delivery. The event gets the Context of the pod's input, and loses the download
-// URL of the flow's original payload.
+// fromPod restores the Context on an event that a pod returned. It also removes the download URL of the flow's original payload, which a
+// step may have echoed and which must not be stored.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {
 		return nil
@@ -275,12 +276,12 @@ func (t *task) podSpilled(c []*flow.Step, res *PodResult) Outcome {
 	return Outcome{Verdict: AnswerIsBack, Answer: res.Event}.At(last, t.at.lastInPod(c, res, last.Steps()))
 }
 
-// calledStep reports whether the step was called and failed, which counts as an attempt.
+// calledStep reports whether a pod stopped because it called a step and the call failed. That counts as an attempt.
 func calledStep(r flow.SpillReason) bool {
 	return r == flow.Failed || r == flow.TimedOut || r == flow.Refused
 }
 
-// elsewhere reports whether another pod may run the step at once.
+// elsewhere reports whether a pod's reason for stopping allows us to try the step in another pod right away.
 func elsewhere(r flow.SpillReason) bool { return r == flow.Overloaded || r == flow.Away }
 
 // podLost handles a pod that died or became unreachable. We cannot tell which steps ran, so no attempt is counted. The steps are
@@ -298,7 +299,7 @@ func (t *task) podLost(res *PodResult) Outcome {
 	return Outcome{}
 }
 
-// passed counts the first n steps of a chain as run.
+// passed records that a pod has run the first n steps of c.
 func (ch *chainState) passed(c []*flow.Step, n int) {
 	for _, s := range c[:n] {
 		ch.Ran = append(ch.Ran, s.UID)

@@ -83,8 +83,8 @@ func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return route, err
 }
 
-// acceptIn stores e in c's log. The remaining timeout is in *left, which is reduced by the time spent. Set "only" if e is the only user of
-// its payload, so that the payload is deleted when the backend definitely refuses e.
+// acceptIn stores e in c's log. *left is the remaining timeout, from which acceptIn subtracts the time that it takes. Pass only=true if no
+// other record refers to e's payload. The payload is then deleted if e was definitely not stored.
 func (eng *Engine) acceptIn(
 	ctx context.Context, left *time.Duration, c *flow.Channel, e *event.Event, only bool, headers ...backend.Header,
 ) error {
@@ -96,7 +96,7 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		// The dispatcher that sent the event chose this channel by the flow version noted in the event. Store that version, not ours.
+		// Another dispatcher routed the event here according to the event's own flow version. Store that version rather than ours.
 		steps = order
 	}
 	entering, err := payload.EnterFlow(c, e)
@@ -214,7 +214,7 @@ func (eng *Engine) Capacity(c *flow.Channel) error {
 	return eng.Backend.Room(c.LogName())
 }
 
-// ReserveBacklog calls sidelog.BacklogLimits.Reserve with the timeout of a publish.
+// ReserveBacklog counts n events against c's backlog limit until release is called. It fails if they do not fit.
 func (eng *Engine) ReserveBacklog(ctx context.Context, c *flow.Channel, n int64) (release func(), _ error) {
 	ctx, cancel := context.WithTimeout(ctx, PublishHorizon)
 	defer cancel()
@@ -233,8 +233,8 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the deduplication key for a record that the task publishes for step s. The key is based on s.UID. Where one input can lead
-// to several records for s, the key also includes what tells them apart.
+// dedup returns the deduplication key for a record that the task publishes for step s. One input record can lead to several records for the
+// same step. The cases below give each of them a different key.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
@@ -258,9 +258,9 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the deduplication key for the result of processing rec. A redelivery of rec yields the same key, so the backend stores the
-// result once. The exception is a result with a new payload. That result must be stored again, because the first result's payload will be
-// deleted.
+// dedup returns the deduplication key for the result of processing rec. If rec is redelivered, the key is the same, so the backend drops
+// the second result. But the key also includes the name of the result's payload. A second result with a new payload must not be dropped,
+// because the first result's payload will be deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -293,8 +293,7 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered maps the place where a task has published its event to the task's final status. Publishing to a step (ToStep) means calling a
-// nested flow.
+// delivered gives a task's final status after it has published its event, by destination. Here ToStep means a nested flow.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published converts err, the result of publishing the task's event to c, into an Outcome.
@@ -343,8 +342,8 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor is like publish, but also tells the Observer which Triggers the event is for. If "full" is not nil, publishFor stores
-// nothing, and reports and returns that error.
+// publishFor is like publish, but also tells the Observer which Triggers the event is for. "full" is the result of the caller's capacity
+// check. If it is an error, the publish fails with that error, and the Observer sees the failure.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
@@ -391,7 +390,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	return err
 }
 
-// forSink strips the caller and the return addresses from the dead letter e, so that the sink's flow sends no answer to them.
+// forSink prepares the dead letter e for its sink. The sink's flow must not answer the client or outer flow that e came from.
 func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
@@ -408,7 +407,8 @@ func (eng *Engine) Continue(c *flow.Channel, e *event.Event, header string) (*ev
 	return run.On(e), err
 }
 
-// rehome stores or copies e's large data, if needed, so that a record in c can refer to the data. On error, e is returned unchanged.
+// rehome ensures that e's large data is in the payload store under c's namespace, so that a record in c can refer to it. On error, it
+// returns e unchanged.
 func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	if out.in.head.Payload == nil && (e.Payload != nil || out.r.eng.Claims.IsLarge(e)) {
 		out.r.eng.NoteProducer(cmp.Or(out.in.trigger, out.r.uid))

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// enterKeyQueue returns false if the event may be delivered now, because no earlier event with its key is waiting. Otherwise it queues the
-// event in the side log, or leaves it for redelivery, and returns the task's ending and true.
+// enterKeyQueue keeps the event from overtaking earlier events with the same key. If any are waiting, it queues the event in the side log
+// or leaves it for redelivery, which ends the task. It returns ended=false if the event may be delivered now.
 func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
@@ -41,7 +41,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			continue
 		}
 		first, err := t.queue.enter(l)
-		// Wait if a call for this key is still in flight. That happens when a redrive creates the queue during the call.
+		// A redriven event can arrive while an event with the same key from the main log is being delivered. Wait for that delivery.
 		for first && r.sideLog && r.order.direct.has(t.in.rec.Key) {
 			if !sleep.For(r.session, keyPoll) {
 				return flow.GivenBack, true
@@ -63,15 +63,16 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	}
 }
 
-// letsQueueDrain reports whether a new event should wait in memory until its key's queue is empty. If every new event joined the
-// queue, it would never empty.
+// letsQueueDrain reports whether a new event should wait in memory rather than join its key's queue in the side log. The queue of a busy
+// key would never empty if every new event joined it.
 func (t *task) letsQueueDrain(l *keyQueues) bool {
 	queue, exists := l.of(t.in.rec.Key)
 	if !exists || queue.due != 0 && queue.due != neverDue {
 		return false // the wait for a retry can be long
 	}
-	// If reading the side log is the bottleneck, and not the step, wait even if that fills the window. An event that is stored among
-	// requeued events costs another scan, and the scans of a busy key would grow without end.
+	// Normally the event stops waiting in memory when in-flight slots run short (holdsUp). But it keeps waiting if scanning the side log is
+	// the bottleneck, rather than the step. Each event stored between requeued events costs another scan, so a busy key would fall ever
+	// further behind.
 	side := t.r.order.side.Load()
 	unread := queue.due == 0 && side != nil && side.inFlight.Load() == 0
 	return unread || queue.seeking != 0 || time.Now().UnixNano() < queue.closedUntil || !t.in.holdsUp()
@@ -95,7 +96,7 @@ func (r *runner) isCancelled(e *event.Event) bool {
 	return s != nil && eng.hooks.Cancellations.IsCancelled(s, e)
 }
 
-// enter appends the event to the side log if earlier events of its key are waiting. It always releases the queues with order.end.
+// enter appends the event to the side log if earlier events of its key are waiting. It calls order.end, so the caller must not.
 func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 	defer q.r.order.end()
 	rank := q.rankIn(l)

@@ -17,8 +17,8 @@ import (
 //
 // Events without an ordering key wait in the ordinary side logs, which all partitions share.
 
-// maxWindowShares caps how many ways an ordered channel's in-flight limit is split among its partitions. If there are more partitions,
-// other processes should be reading most of them.
+// A subscription's in-flight limit is divided by its number of partitions. maxWindowShares caps that divisor for ordered channels, because
+// with many partitions, other processes should be reading most of them.
 const maxWindowShares = 4
 
 // newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
@@ -59,7 +59,7 @@ func (r *runner) orderOf(purpose string) *order {
 	return nil
 }
 
-// foundSides starts readers for the listed side logs. The bool is false if the list is incomplete because a broker did not respond.
+// foundSides starts readers for the listed side logs. "all" is false if a broker did not respond, so that some may be missing.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
 	eng.hooks.Recorder.Found(names)
@@ -163,9 +163,9 @@ func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Su
 	return events, err
 }
 
-// SetBesideOlderRelease turns compatibility mode on or off. Turn it on before an older Sidestep release reads the same logs. In this mode
-// events wait only in memory. Events already in retry side logs stay unread; use RollBack to recover them. Dead letters are stored as
-// usual.
+// SetBesideOlderRelease turns compatibility mode on or off. Turn it on before an older Sidestep release reads the same logs. Retry side
+// logs are then neither written nor read, and events wait in memory instead. Use RollBack to recover the events that are already in those
+// logs. Dead letters are stored as usual.
 func (eng *Engine) SetBesideOlderRelease(is bool) {
 	if !eng.Sides.Shut(is) {
 		return

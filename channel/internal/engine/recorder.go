@@ -20,7 +20,7 @@ type Recorder interface {
 
 // Notes records the history of one task.
 type Notes interface {
-	// At reports the event's current step. It is called at least before each call, reply or dead letter.
+	// At reports the event's current step. It is called before each call, reply or dead letter, and possibly more often.
 	At(*flow.Step, *event.Event)
 	// Sent is called after each HTTP attempt by the engine or a pod.
 	Sent(*flow.Hop)
@@ -28,7 +28,7 @@ type Notes interface {
 	Joined(s *flow.Step, part *event.Event)
 	// Decided is called with each Outcome, before the task acts on it.
 	Decided(*flow.Step, Outcome)
-	// End blocks until the history is durable, so that the record can be acked. It returns its argument, or GivenBack on failure.
+	// End blocks until the history is durable. It returns its argument, or on failure GivenBack, which leaves the record unacked.
 	End(flow.Ending) flow.Ending
 }
 
@@ -39,8 +39,8 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt records in the run history that e has reached step s. Work for a subsystem such as a join (a Detour) is not recorded, because
-// there e may be just a signal to a waiting run.
+// noteAt records in the run history that e has reached step s. It records nothing while the task works for a subsystem such as a join (a
+// Detour), because e may then be only a message to a run that is already waiting.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)
@@ -62,7 +62,7 @@ func (rep *reporter) noteSent(h *flow.Hop) {
 	}
 }
 
-// endNotes flushes the task's history. It returns ending, or GivenBack if the flush fails.
+// endNotes flushes the task's history, and returns its argument. If the flush fails, it returns GivenBack to have the record redelivered.
 func (t *task) endNotes(ending flow.Ending) flow.Ending {
 	if t.hops.notes == nil {
 		return ending

@@ -19,10 +19,10 @@ import (
 //	attempt at step 1 ------------------------+--> route -> to step 2? --yes--> finish: the attempt at step 2
 //	   '-- Offer --> early attempt at step 2 ...............     '------no---> abort: step 2 never has a whole event
 //
-// A streamed answer that is too large for memory is not kept. If a retry or a dead letter needs it later, the chain runs again
-// from its record, this time keeping every event: see InputNotKept in route.go.
+// We keep no copy of a streamed answer that is too large for memory. If a retry or a dead letter needs that answer later, the steps run
+// again from the stored record, and this time every answer is kept: see InputNotKept in route.go.
 //
-// If the next step cannot accept a stream, the answer is spooled to disk and then treated like an answer in memory.
+// If the next step cannot accept a stream, the answer is buffered on disk and then treated like an answer in memory.
 
 // relay streams one attempt's answer to the next step, and implements egress.Relay. It holds a copy of the task's state, because Offer may
 // be called from another goroutine.
@@ -95,7 +95,7 @@ func (l *relay) Spool(ctx context.Context, answer *event.Event, in event.Incomin
 	return l.local.Keep(ctx, l.r.eng.Claims, in)
 }
 
-// newRelay returns the relay for the answer of s, in the attempt that is about to be made.
+// newRelay is called before an attempt at s. The returned relay can stream that attempt's answer to the next step.
 func (snd *sender) newRelay(s *flow.Step) *relay {
 	snd.relay = relay{
 		Replies: &snd.replies, r: snd.r, local: &snd.local, step: s, event: snd.at.Event,
@@ -126,12 +126,12 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether the previous step's answer is already being streamed to s. If it is, Offer has already confirmed that the answer
-// may reach s without being stored.
+// began reports whether the previous step's answer is already being streamed to s. If so, there is no need to check whether the answer must
+// be stored first, because Offer has done that.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
-// leadsTo reports whether the task can use the call to s that was started early to stream an answer to it. It cannot if the step's address
-// or flow has changed since.
+// leadsTo reports whether the previous answer is already being streamed to s, and that call can serve as the task's attempt at s. It cannot
+// if the step's address or flow has changed since the call began.
 func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	if !l.began(s) || at.Leg != flow.ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false
@@ -140,14 +140,14 @@ func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	return s.Unedited(at.Steps, way) && s.IdentityFor(way) == l.early.step.IdentityFor(way)
 }
 
-// needsPassedData reports whether the task needs event data that it passed on to a step without keeping a copy.
+// needsPassedData reports whether the task needs event data that is gone, because it was streamed to a step and no copy was kept.
 func (at *LegState) needsPassedData() bool {
 	return notKept(at.Reply) || at.Leg != flow.ToReply && notKept(at.Event)
 }
 
 func notKept(e *event.Event) bool { return egress.Passed(e) || payload.Unreadable(e) }
 
-// traced returns a copy of e with the trace context under which this attempt began streaming e.
+// traced returns a copy of e with this attempt's trace context.
 func (a *earlyAttempt) traced(e *event.Event) *event.Event {
 	traced := *e
 	traced.Transport = a.hop.Event.Transport

@@ -109,9 +109,9 @@ const Patience = time.Minute
 // errors lose their type when they are stored.
 var errStillAtWork = fmt.Errorf("%w: status 409, as an earlier attempt may still be at work", egress.ErrStatus)
 
-// afterConflict handles a 409 response to a request with an Idempotency-Key. If we never saw an earlier attempt finish, the target is
-// taken to be still processing it, and retries are not counted until Patience runs out. Set "again" if another process may have made that
-// earlier attempt.
+// afterConflict handles a 409 response to a request with an Idempotency-Key. If we never saw an earlier attempt finish, the 409 probably
+// means that the target is still working on it. We then retry for up to Patience without using up attempts. Pass again=true if another
+// process may have made an earlier attempt.
 func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) Outcome {
 	tried := at.Tried
 	switch last := tried.Last; {
@@ -128,8 +128,8 @@ func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) O
 	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince, time.Now())
 }
 
-// WhileAtWork sets r to retry a target that is still processing an earlier attempt, and has said so since the given time. The retry is not
-// counted.
+// WhileAtWork schedules a retry in r for a target that is still processing an earlier attempt. The retry does not count against the retry
+// limit. "since" is when the target first said that it was still processing.
 func WhileAtWork(s *flow.Step, r *Retry, since, now time.Time) Outcome {
 	r.Pause, r.reason = min(pauseUncounted(&s.Policy, now.Sub(since), 0), Patience-now.Sub(since)), flow.Failed
 	r.Tried.NotBefore, r.Tried.UncountedSince = now.Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
@@ -163,12 +163,11 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 	}
 }
 
-// uncounted reports whether a failed attempt is exempt from the retry limit. A busy target normally does not use up an attempt. Nor does a
-// request that was never sent, if it was an at-most-once step's only attempt.
+// uncounted reports whether a failed attempt is exempt from the retry limit. That is normally so if the target was only busy.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
 	case s.Unrepeatable && at.maxAttempts(s) == 1 && at.Leg == flow.ToStep && NotSent(res):
-		// Nothing was sent, so the unrepeatable step's only attempt is still unused.
+		// This at-most-once step has a single attempt. Do not spend it on a request that was never sent.
 	case !res.Busy:
 		return false
 	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), s.Unrepeatable && at.Leg == flow.ToStep && mayBeFromProxy(res):
@@ -178,7 +177,7 @@ func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	return true
 }
 
-// pauseUncounted returns the pause after an uncounted attempt: half the time since the first such attempt, within bounds.
+// pauseUncounted returns the backoff for failures that are exempt from the retry limit: half as long as they have lasted, within bounds.
 func pauseUncounted(p *egress.Policy, since, retryAfter time.Duration) time.Duration {
 	pause := min(max(since/2, uncountedPause), maxUncountedPause)
 	if p.RetryAfterMax != nil {
@@ -230,5 +229,5 @@ func withoutWaitForStore(res egress.Result) egress.Result {
 	return egress.Result{Status: http.StatusOK, Body: []byte(err.Error()), Err: err}
 }
 
-// storeDown reports whether an attempt failed because the payload store, not the destination, was unavailable.
+// storeDown reports whether an attempt failed because the payload store was unavailable.
 func storeDown(r egress.Result) bool { return errors.Is(r.Err, event.ErrPayloadUnavailable) }

@@ -29,7 +29,7 @@ type Config struct {
 	Budget *budget.Budget
 	// Claims stores payloads that are too large for the log. It is nil if there is no payload store.
 	Claims *Claims
-	// Pods runs steps that share a pod. If nil, every step is called by its address.
+	// Pods runs consecutive steps that share a pod, with a single request to that pod. If nil, every step is called by its address.
 	Pods Pods
 	// Secrets provides the secrets that workflows use in their calls. It may be nil.
 	Secrets Secrets
@@ -45,9 +45,9 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Observer, if not nil, is notified of the outcome of each event.
 	Observer Observer
-	// HeadStart is asked, for each incoming event, whether delivery may begin while the event is still being stored in the log
-	// ("namespace/name"). It must return false if another process would then deliver the stored event a second time. Nil means always
-	// store first.
+	// HeadStart reports whether delivery of an incoming event may begin while the event is still being written to the log
+	// ("namespace/name"). It is called for each event. It must return false if another process could read the event from the log, which
+	// would deliver it twice. If it is nil, events are always stored first.
 	HeadStart func(log string) bool
 	// Tracer, if not nil, creates a span for each delivery attempt.
 	Tracer Tracer

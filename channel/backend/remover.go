@@ -10,13 +10,12 @@ type Drained func(groups []string) (bool, error)
 // is optional: without it, a record stored between the Drained check and the deletion is lost.
 type Remover interface {
 	Backend
-	// DeleteIf blocks publishing to a log, calls drained(), and deletes the log if that returns true. It reports whether the log
-	// is gone. For a missing log it returns true without calling drained(). The log must not be a side log.
+	// DeleteIf blocks publishing to a log, calls drained(), and deletes the log if that returns true. It reports whether the log is gone.
+	// For a missing log it returns true without calling drained(). The log must not be a side log.
 	//
-	// This block on writes is called a fence. It makes Publish fail with ErrSealed in every process, also for the log's
-	// partitions and side logs (even new ones). DeleteIf lifts the fence if the log is not deleted. EnsureLog in any process
-	// lifts the fence too, so a dead process cannot leave a log fenced for good. A DeleteIf whose fence was lifted deletes
-	// nothing. Lifting a fence never undoes Seal.
+	// The block is called a fence. It makes Publish fail with ErrSealed in every process. It also covers the log's partitions and side
+	// logs, even new ones. DeleteIf removes the block if it keeps the log. The process may die first, so EnsureLog in any process removes
+	// the block too. A DeleteIf that is still running then deletes nothing. A log that was closed with Seal stays sealed in any case.
 	DeleteIf(ctx context.Context, log string, drained Drained) (gone bool, err error)
 }
 

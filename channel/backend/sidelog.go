@@ -57,7 +57,7 @@ type Position struct {
 	Offset      uint64
 }
 
-// Previous returns a position from which a Browser's scan includes the record at p.
+// Previous returns the position just before p. Pass it to Browse to include the record at p.
 func (p Position) Previous() Position {
 	if p.Offset == 0 {
 		return Position{}
@@ -80,8 +80,8 @@ type Browser interface {
 	Browse(ctx context.Context, log string, after Position, show func(*Delivery) bool) error
 }
 
-// GroupBrowser is a Browser that can read a channel's main log as well as side logs. It is optional, but without it, looking up a run
-// misses events that are queued in the main log.
+// GroupBrowser is a Browser that can also read a channel's main log. The interface is optional: without it, a user who looks up a run does
+// not see its events that are still queued in the main log.
 type GroupBrowser interface {
 	Browser
 	// BrowseGroup is like Browse, but shows one group's unacked records in any log or partition. If the log has several consumers, it may
@@ -103,8 +103,8 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog names the side log that stores a workflow's call results. Its prefix exempts it from the storage quota, so that runs can finish
-// when the quota is used up. The prefix also makes older releases ignore it.
+// CallLog names the side log that stores the results of a workflow's calls. Runs must be able to finish when the storage quota is used up,
+// so the name starts with RetainedPrefix, which exempts a log from the quota. The prefix also makes older releases ignore the log.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
 // FlagPrefix starts the last part of a side log's name if the log is only a flag: it stays empty, and its existence means true.

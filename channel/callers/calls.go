@@ -99,7 +99,8 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A request may wait only if its namespace uses fewer slots than are still free. So no namespace can take more than half of the slots.
+	// Only so many requests may wait at once, and no namespace may use more than half of that capacity. So admit this request only if its
+	// namespace has fewer waiting requests than there is still room for.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)
@@ -154,7 +155,7 @@ func (a Answer) bytes() int64 {
 	return int64(len(a.Event.Data))
 }
 
-// Waits reports whether the request may wait, which requires that it got a slot and that the process is not shutting down.
+// Waits reports whether the request may wait for its answer. It may not if too many were already waiting, or during shutdown.
 func (c *Call) Waits() bool {
 	select {
 	case <-c.of.ended:
@@ -164,7 +165,7 @@ func (c *Call) Waits() bool {
 	}
 }
 
-// Await returns the answer. It returns false if there is none by the deadline, or if the request may not wait.
+// Await waits for the flow's answer until the deadline, and returns false if none arrives. It gives up at once if c.Waits is false.
 func (c *Call) Await(ctx context.Context, deadline time.Time) (Answer, bool) {
 	timer := time.NewTimer(maxPollInterval)
 	defer timer.Stop()
@@ -237,7 +238,7 @@ func (c *Call) look(ctx context.Context) (a Answer, err error) {
 	return a, err
 }
 
-// withStore acquires one of the maxConcurrentReads slots, and then calls the given function with a timeout.
+// withStore runs a Store operation with a timeout. It waits if maxConcurrentReads operations are already running.
 func (s *Calls) withStore(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()

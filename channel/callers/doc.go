@@ -6,10 +6,10 @@
 //	task in this process-+--> Store <------+---- GET of the Location, at any dispatcher
 //	task in another one ------^
 //
-// If the engine task and the request are in the same process, the task hands the answer over directly. Before acking its record,
-// the task writes the answer to the Store if a client may fetch it from there. That is the case if the request is in another
-// process, the request has ended, or the client chose the token. A request polls the Store only while no local task is working on
-// its event.
+// The client's HTTP request waits while an engine task processes its event. If both are in the same process, the task hands the answer
+// over directly. The task writes the answer to the Store, before it acks the event, if the client may look for it there: the request
+// is in another process, the request has ended, or the client chose its own token for fetching the answer. A request polls the Store
+// only while no local task is working on its event.
 //
 // The package has no goroutines.
 package callers

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Follow makes a client that posted a duplicate event get the original event's answer. Pass the original's caller and acceptance time. Use
-// the returned Call from then on; on error it is c.
+// Follow handles a duplicate event: its client gets the answer to the original event. Pass the original's caller and the time when it was
+// accepted. Use the returned Call instead of c from then on. On error, Follow returns c itself.
 func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time) (*Call, error) {
 	if first.ID == c.caller.ID {
 		return c, nil
@@ -27,13 +27,13 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// Let this request store the "accepted" marker, in case the original request has not done so yet. But not for an old event: its answer
-	// may have expired, and the marker would make clients wait for it in vain.
+	// The original request may not have recorded yet that the event was accepted, so let this request do that too. Skip it for an old
+	// event. Its answer may have expired, and clients would be told to wait for an answer that never comes.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }
 
-// follow stores a redirect, so that caller c gets the answer of the other given caller.
+// follow stores a redirect from the caller of a duplicate event to the answer of the original event's caller.
 func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	text, err := json.Marshal(&answerNote{Follows: first.ID})
 	if err != nil {

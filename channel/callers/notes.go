@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// putTimeout is how long Put retries. Giving up is acceptable, because Put serves admin commands, which report the failure.
+	// putTimeout is how long Put retries. Put is used when events are cancelled or dropped, and those operations report a failure.
 	putTimeout  = time.Minute
 	answerPause = 500 * time.Millisecond
 	// acceptedSuffix is the name suffix of the marker that records that a caller's event was accepted.
 	acceptedSuffix = "-accepted"
-	// acceptedTTL is how long the store remembers that an unanswered event was accepted. It exceeds the longest possible wait.
+	// acceptedTTL is how long the store remembers that an event was accepted but not answered. It outlasts a flow's longest wait.
 	acceptedTTL = join.MaxWithin + claimcheck.NoteTTL
 )
 
@@ -38,7 +38,7 @@ type Notes struct {
 	behindAt atomic.Pointer[time.Time] // when the store was last known to lack answers because of an outage
 }
 
-// answerNote is the stored form of an Answer. Header and Data hold the reply event, encoded as it would be in the channel named by Log.
+// answerNote is the stored form of an Answer. Header and Data hold the reply event, encoded as a record of the channel named in Log.
 type answerNote struct {
 	Failure *Failure    `json:"failure,omitempty"`
 	Log     string      `json:"log,omitempty"`
@@ -84,12 +84,12 @@ func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 
 func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < putTimeout }
 
-// TryPut makes one attempt to store an answer, and reports whether it succeeded. It does not try if an answer was recently lost.
+// TryPut tries once to store an answer, and reports whether it succeeded. It does not try if the store is probably still down.
 func (s *Notes) TryPut(ctx context.Context, o *Owed) bool {
 	return !s.failing() && s.PutOnce(ctx, o) == nil
 }
 
-// PutOnce makes one attempt to store an answer. A failure does not count as a loss.
+// PutOnce tries once to store an answer. Unlike Put, it does not add a failure to the count of lost answers.
 func (s *Notes) PutOnce(ctx context.Context, o *Owed) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -132,8 +132,8 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	return nil
 }
 
-// answered deletes the marker that says that c's event still awaits its answer. Errors are ignored. At worst the marker outlives the
-// answer, and a client that asks that late is told "no answer yet".
+// answered deletes the "accepted" marker of an event that now has its answer. Errors are ignored, because a leftover marker does little
+// harm: a client that asks after the answer has expired is told "no answer yet".
 func (s *Notes) answered(ctx context.Context, c flow.Caller) {
 	_ = s.Codec.Claims.Room().DeleteNote(ctx, c.Namespace, c.ID+acceptedSuffix)
 }

@@ -50,9 +50,9 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads up to limit bytes of a response that is not an event, so that an endless body cannot block us. It also reports whether
-// it reached the end, so that the connection can be reused. A negative length means unknown. Pass filter=true for a Knative broker filter,
-// whose limit is maxFilterError.
+// readStart reads the start of a response body that is not an event. It stops at the limit, because the body could be endless. It reports
+// whether it reached the end, which makes the connection reusable. A negative length means unknown. Pass filter=true if Knative's
+// broker-filter sent the response; the limit is then maxFilterError.
 func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		limit = maxFilterError

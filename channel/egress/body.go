@@ -16,8 +16,7 @@ var ErrReplyNotStored = errors.New("its answer cannot be stored")
 
 // replyBody is the body of a response, as takeBody returns it.
 type replyBody struct {
-	// A body that is entirely in memory is returned in "data". A larger one is returned as the event "reply", which is nil if the body is
-	// not an event.
+	// If the whole body is in memory, it is in "data". Otherwise "reply" holds the decoded event, or nil if the body is not an event.
 	data   []byte
 	whole  bool
 	reply  *event.Event
@@ -27,7 +26,7 @@ type replyBody struct {
 	moved  time.Duration // time spent transferring a large body
 }
 
-// inline returns how many bytes of a body are read into memory before its content type is checked.
+// inline returns the size of the largest body that is always read into memory, whatever its content type.
 func (c *Client) inline() int {
 	if c.Payloads == nil {
 		return c.MaxReplyBytes

@@ -36,18 +36,17 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane names who makes the call, such as a workflow task, for fairness. Each URL path gets a share of the server's concurrency limit.
-	// One Lane gets only a few shares, however many paths it calls, so it cannot crowd out other tasks. See paths.go.
+	// Lane identifies who makes the call, such as a workflow task. A server's concurrency limit is divided among URL paths, so a task that
+	// calls many paths could crowd out other tasks. To prevent that, calls with the same Lane count as only a few paths. See paths.go.
 	Lane string
-	// Request supplies the options Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
+	// A Call uses only these fields of Request: Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue.
 	Request
-	// MaxAnswer limits the response body, in bytes, both before and after decompression.
-	// Reserve, if set, is called before reading a body over 64 KiB, with the body's length, or MaxAnswer if that is unknown. It
-	// may block until memory is available; the wait does not count towards the timeout.
+	// MaxAnswer limits the response body, in bytes, both before and after decompression. Reserve, if set, reserves memory before a body
+	// over 64 KiB is read. It gets the body's length, or MaxAnswer if the length is unknown. It may block, which pauses the timeout.
 	MaxAnswer int
 	Reserve   func(bytes int) error
-	// TakeAnswer, if set, can stream a response body of any size. If it returns true, Response.Body stays empty. A negative length means
-	// unknown.
+	// TakeAnswer, if set, lets the caller read the response body itself, without a size limit. It returns true if it has done so, and
+	// Response.Body then stays empty. A negative length means unknown.
 	TakeAnswer func(status int, header map[string]string, body io.Reader, length int64) (taken bool, _ error)
 }
 
@@ -159,7 +158,7 @@ func (x *callExchange) result() Result {
 	return res
 }
 
-// Result returns the Result of a Call that received r with the given status.
+// Result converts a Call's response to a Result. A status of 400 or above is an error.
 func (r *Response) Result(status int, clock func() time.Time) Result {
 	res := Result{Status: status}
 	if status >= http.StatusBadRequest {

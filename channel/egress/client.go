@@ -41,7 +41,7 @@ type Request struct {
 	// Queue is the context for waiting on the target's concurrency limit. Cancelling it does not affect a request that has started. If
 	// nil, Send's context is used.
 	Queue context.Context
-	// Ticket is the request's permit under Target.PerKey, which limits events per attribute value. It is nil without such a limit.
+	// Ticket makes the request wait for the limits in Target.PerKey, such as a limit per customer. It is nil if there are none.
 	Ticket Ticket
 	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
@@ -50,17 +50,17 @@ type Request struct {
 	ReplyMemory ReplyMemory
 	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay
-	// MaxRefusal, if positive, enables Result.Refusal and limits its body, in bytes.
+	// MaxRefusal, if positive, asks for an error response to be returned in Result.Refusal, with up to this many bytes of its body.
 	MaxRefusal int
 
 	// Fields lists the lower-case names of the response headers to return in Result.Fields.
 	Fields []string
-	// Before, if set, returns how many extra bytes precede the event in a 2xx response body. Its argument is the values of the response
-	// headers listed in Fields. The extra bytes end up in Result.Before.
+	// Before is for servers, such as our sidecar, that put extra bytes ahead of the event in a 2xx body. If set, it gets the values of the
+	// headers listed in Fields, and returns the number of extra bytes. Those bytes end up in Result.Before.
 	Before func(fields []string) int
-	// Quiet, if positive, is for servers that send 1xx heartbeats: the attempt fails after this much silence. Such servers report overload
-	// themselves, so only MaxConnsPerHost limits concurrency. They also run several steps per request, so an event is not resent when a
-	// pooled connection breaks.
+	// Quiet is set for requests to our sidecar, which sends 1xx heartbeats. If it is positive, the attempt fails after this much silence.
+	// The sidecar reports overload itself, so the adaptive concurrency limit is skipped, and only MaxConnsPerHost applies. One request runs
+	// several steps, so it is not resent when a pooled connection breaks.
 	Quiet time.Duration
 }
 
@@ -73,8 +73,8 @@ type ReplyMemory interface {
 
 // Spooler is a ReplyMemory that may offer faster storage than Config.Payloads for replies that do not fit in memory.
 type Spooler interface {
-	// Spool stores a large reply's data, like event.PayloadStore.Store. To decline, it returns nil, nil without reading any data. The
-	// duration is the step's time to first byte.
+	// Spool stores a large reply's data, like event.PayloadStore.Store. It may decline by returning nil, nil without reading any data.
+	// "worked" is how long the step took to begin its response.
 	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
 }
 
@@ -95,8 +95,8 @@ type Result struct {
 	// Busy means that the target rejected the event for lack of capacity while still serving others. The event is not at fault,
 	// so the attempt does not count against its retries.
 	Busy bool
-	// Again asks the caller to resend the event once all its data has arrived. This attempt streamed the data straight from the previous
-	// step and failed. It does not use up a retry.
+	// Again means that streaming the event straight from the previous step failed. The caller should send it again once it has all the
+	// data. The failed attempt does not use up a retry.
 	Again bool
 	// Resent means that the request was sent again after a pooled connection broke. The target may have received it twice.
 	Resent bool
@@ -125,7 +125,7 @@ type Tried struct {
 	Attempts int
 	// NotBefore is the earliest time for the next attempt. It is zero before the first attempt.
 	NotBefore time.Time
-	// Last is the outcome of the last attempt that counts, without a Reply.
+	// Last is the outcome of the last attempt that counted against the retry limit. Its Reply is nil.
 	Last Result
 }
 
@@ -186,9 +186,9 @@ type Config struct {
 	// Direct picks a server to receive an event, bypassing the load balancer at the URL's host. If Direct is nil or returns nil, the event
 	// goes to that host as usual. It is called only for plain http without a proxy, and must not block.
 	Direct func(host string, e *event.Event) Server
-	// Replicas returns a service's pods so that they can be called directly, or nil to send requests to the URL's host. Unlike Direct,
-	// which it overrides, it also applies to https and Calls. The bool says whether MaxInFlightPerPod is set. It must not block, and is
-	// unused behind a proxy.
+	// Replicas returns a service's pods, so that the Client can call them directly. If it returns nil, requests go to the URL's host. It
+	// takes precedence over Direct, and also works for https and Calls. It is not used behind a proxy, and must not block. "limited" is
+	// true if the target sets MaxInFlightPerPod.
 	Replicas func(o Origin, limited bool) Replicas
 }
 

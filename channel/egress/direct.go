@@ -32,7 +32,7 @@ const (
 	directDial = time.Second
 )
 
-// sendFunc sends a request to one server, with a new timeout. It must not keep the endpoint.
+// sendFunc sends a request to one server. Each call gets the full timeout. The endpoint is valid only during the call.
 type sendFunc func(at *endpoint, headers []event.Attribute) Result
 
 // reach sends r straight to one of the target's pods. If none is reachable, it sends r to the host in the target's URL. With
@@ -78,10 +78,10 @@ func (c *Client) choose(e *endpoint, r *Request, w route, held *slot) (s Server)
 	return s
 }
 
-// endpointCopies saves an allocation for each request to a chosen server.
+// endpointCopies saves an allocation in sendAt, which copies the endpoint to point it at the chosen pod.
 var endpointCopies = sync.Pool{New: func() any { return new(endpoint) }}
 
-// sendAt sends r to s, and releases s.
+// sendAt sends a request to a server that was reserved for it, and then ends the reservation.
 func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, held *slot, send sendFunc) (res Result, h Health) {
 	at := endpointCopies.Get().(*endpoint)
 	defer endpointCopies.Put(at)

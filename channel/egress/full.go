@@ -79,8 +79,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// Send at most once. For Once, the transport also never reuses connections: when a reused one breaks, net/http may silently resend
-		// the request.
+		// Forbid automatic resends. net/http may silently resend a request when a reused connection breaks, so the transport chosen above
+		// also never reuses connections.
 		limit = 1
 	case r.Quiet <= 0:
 		// net/http resends a POST after a pooled connection breaks (see errStale) only if this header is present. A nil value turns that
@@ -169,9 +169,9 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered adds httptrace hooks to ctx that limit net/http's automatic resends. The hooks count sends in "sent", and call end()
-// instead of exceeding the limit. They also track the upload in "body", and set "kept" while a reused connection has returned no response
-// byte.
+// whileUnanswered adds httptrace hooks to ctx that limit how often net/http resends a request by itself. They count the sends, and cancel
+// the request with end() before it exceeds the limit. They also record when the upload begins and ends. "kept" is true while a reused
+// connection has not returned a byte, so a failure may just mean that the connection was stale.
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {

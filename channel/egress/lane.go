@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// The URL paths of a host share one concurrency limit, and a hanging path must not starve the others. So a path may use at most three
-// times as many slots as remain free. A freed slot goes to the waiting path that uses the fewest. If only one path is in use, it may take
-// all slots.
+// The URL paths of a host share one concurrency limit, and each request in flight takes one slot of it. A hanging path must not starve the
+// others. So a path gets no more slots once it has three times as many as are free, such as 75 out of 100. A freed slot goes to the waiting
+// path that has the fewest. If only one path is in use, it may take all slots.
 
 // lane tracks the attempts to one URL path of a host and port. It is guarded by the limiter's mutex.
 type lane struct {
@@ -35,15 +35,15 @@ type lane struct {
 }
 
 const (
-	// aloneAfter is how long a server must get requests for only one URL path before that path may take all of the server's slots.
+	// aloneAfter is how long a server's other URL paths must be unused before one path may use the whole concurrency limit.
 	aloneAfter = 10 * time.Minute
 	// ownFailures keeps one broken URL path from throttling a healthy server. After this many failures in a row, the path no longer lowers
 	// the whole server's concurrency limit.
 	ownFailures = 3
 )
 
-// begin tries to take a concurrency slot for a request to l's URL path. A few idle paths may each start one request beyond the server's
-// limit. That limit is only an estimate, and hanging requests to other paths must not block them.
+// begin tries to take a concurrency slot for a request to a URL path. Hanging requests to other paths may occupy all slots, and the limit
+// is only an estimate. So a path with nothing in flight may exceed the limit by one request. Only a few paths may do so at once.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -62,14 +62,14 @@ func (g *limiter) begin(l *lane) bool {
 	return true
 }
 
-// end releases the slot of one attempt on l.
+// end frees the concurrency slot of one request to a URL path.
 func (g *limiter) end(l *lane) {
 	if g.count(l, -1); l.active == 0 {
 		g.endBeyond(l)
 	}
 }
 
-// endBeyond takes away this URL path's permission to exceed the server's concurrency limit. Only a few paths may have it at a time.
+// endBeyond stops counting a URL path among the few that may exceed the server's limit (see begin), so that another path can.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false
@@ -77,7 +77,7 @@ func (g *limiter) endBeyond(l *lane) {
 	}
 }
 
-// count adds n to the number of attempts in flight on l.
+// count adds n to the requests in flight, both for the URL path and for the whole server.
 func (g *limiter) count(l *lane, n int) {
 	g.active += n
 	l.active += n
@@ -118,7 +118,7 @@ func (g *limiter) wait(l *lane, now time.Time) *list.Element {
 	return at
 }
 
-// leave takes an attempt of l out of the queue.
+// leave removes a request from its URL path's queue.
 func (g *limiter) leave(l *lane, at *list.Element) {
 	if l.waiting.Remove(at); l.waiting.Len() == 0 {
 		heap.Remove(&g.waiting, l.index)
@@ -127,8 +127,8 @@ func (g *limiter) leave(l *lane, at *list.Element) {
 	}
 }
 
-// lowerFor reduces concurrency after a request to l's URL path fails. The server's other paths may be healthy, so it lowers this path's
-// limit first. It lowers the whole server's limit only if the path is down to one request, or is the only one in use.
+// lowerFor reduces concurrency after a request to a URL path has failed. The server's other paths may be healthy, so normally only this
+// path's limit drops. The whole server's limit can drop if no other path is in use, or if this path is down to one request.
 func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	l.failures = min(l.failures+1, ownFailures+1)
 	othersFail := g.failed != l
@@ -146,7 +146,7 @@ func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	}
 }
 
-// limitLane sets l's own concurrency limit; 0 removes it.
+// limitLane sets the concurrency limit of one URL path, which applies in addition to the server's. 0 removes it.
 func (g *limiter) limitLane(l *lane, limit float64) {
 	if l.limit = limit; limit >= float64(g.maxActive) {
 		l.limit = 0
@@ -154,13 +154,13 @@ func (g *limiter) limitLane(l *lane, limit float64) {
 	g.count(l, 0)
 }
 
-// full reports whether l is at its own limit.
+// full reports whether the URL path has a concurrency limit of its own, and has reached it.
 func (l *lane) full() bool { return l.limit > 0 && l.active >= int(l.limit) }
 
-// alone reports whether all recent attempts at the host went to l's path.
+// alone reports whether this URL path is the only one on the host that has had requests recently.
 func (g *limiter) alone(l *lane) bool { return g.last == l && time.Since(g.mixed) > aloneAfter }
 
-// answered records an answer, and reports whether it was as fast as usual.
+// answered updates a URL path's latency and concurrency limit after a response. It reports whether the latency was normal.
 func (l *lane) answered(now time.Time, took time.Duration) (quick bool) {
 	quick = took < 2*l.usual || l.usual == 0
 	if took < l.usual || l.usual == 0 {
@@ -179,16 +179,15 @@ func (l *lane) answered(now time.Time, took time.Duration) (quick bool) {
 	return quick
 }
 
-// crowded reports whether the server is saturated for l: either attempts are waiting for a slot, or the last answer took more
-// than twice as long as usual.
+// crowded reports whether a URL path seems saturated: its requests are queueing, or its last response took over twice the usual time.
 func (g *limiter) crowded(l *lane) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return l.waiting.Len() > 0 || l.took > 2*l.usual
 }
 
-// lanes is a heap that decides which waiting URL path gets the next free slot: the path with the fewest requests in flight. Paths at their
-// own limit come last.
+// lanes is a heap of the URL paths that have queued requests. The path with the fewest requests in flight is served first. Paths that have
+// reached their own concurrency limit come last.
 type lanes []*lane
 
 func (s lanes) Len() int { return len(s) }

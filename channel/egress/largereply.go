@@ -43,8 +43,8 @@ func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (
 	return replyBody{data: data, whole: true, end: true}, unexpected(err)
 }
 
-// passOn streams data that is too large for memory to the next step. If no step accepts the stream, or the step falls behind, the
-// data is spooled or stored.
+// passOn handles a reply that is too large for memory by streaming it to the next step. If that is not possible, or the next step reads too
+// slowly, it stores the reply instead.
 func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	window, giveBack := r.Relay.Lend(streamWindow)
 	if window == 0 {
@@ -59,7 +59,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
-	// While we wait for the next step to read the reply, the current step's timeout keeps running. So wait for at most a quarter of it.
+	// Waiting for the next step to read uses up the timeout of the step that is replying. Spend at most a quarter of it that way.
 	filled, err := s.fill(make([]byte, window), in.Rest, times.timeout/4)
 	if err != nil {
 		return replyBody{}, err
@@ -96,8 +96,8 @@ func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 	return s
 }
 
-// readGrowing reads data of unknown length into a buffer that doubles when full. It returns nil if m grants no more memory or the
-// data exceeds the given byte limit. in.Head then holds the bytes already read, so nothing is lost.
+// readGrowing reads data of unknown length into a buffer that doubles when full. It gives up and returns nil if it cannot reserve more
+// memory, or if the data exceeds the limit. It then leaves the bytes read so far in in.Head, so the caller can still store everything.
 func readGrowing(m ReplyMemory, in *event.Incoming, limit int64) ([]byte, error) {
 	if !m.Take(int64(cap(in.Head))) {
 		return nil, nil

@@ -20,7 +20,7 @@ const copySize = 128 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
 
-// dialFull dials for net/http.
+// dialFull opens a connection for net/http, and wraps it in a largeWriter. A slow connect lowers the server's concurrency limit.
 func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, error) {
 	c.mu.RLock()
 	p := c.pools[addr] // nil if addr is a proxy
@@ -35,7 +35,7 @@ func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, 
 	return conn, err
 }
 
-// dialOnce dials for a single request.
+// dialOnce opens a connection that will carry only one request. Closing it frees the local port immediately.
 func (c *Client) dialOnce(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := c.dialFull(ctx, network, addr)
 	if err == nil {
@@ -73,7 +73,7 @@ func (w largeWriter) passComing(from event.Chunked, left *int64) (int64, error) 
 	return n, err
 }
 
-// pass writes at most left bytes, without copying them.
+// pass writes a body's chunks without copying them. It writes at most *left bytes, and subtracts what it wrote.
 func (w largeWriter) pass(from event.Chunked, left *int64) (n int64, err error) {
 	for *left > 0 {
 		p, err := from.Next(int(min(*left, 1<<30)))

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// sendLean makes one attempt with fasthttp's parser and our own connection pool. Our pool lets ctx cancel a request. It also recognizes
-// stale connections, whose failures must not use up a retry. The byte slice is the event's payload, if any.
+// sendLean makes one attempt with our own HTTP client: fasthttp's parser and our connection pool. We need that pool so that ctx can cancel
+// a request, and so that a stale connection does not use up a retry. "held" is the event's payload in memory, if any.
 func (c *Client) sendLean(ctx context.Context, e *endpoint, r *Request, f Format, held []byte, t clock) Result {
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
@@ -86,8 +86,8 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
-// connect returns a connection for the request. With MaxInFlightPerPod, it discards pooled connections that the pod has closed. An exited
-// pod then causes a dial error, which does not use up one of the event's retries.
+// connect returns a connection for the request. With MaxInFlightPerPod, it skips pooled connections that the pod has closed. If the pod has
+// exited, the request then fails while dialing instead of while sending, and so does not use up a retry.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
 		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
@@ -217,7 +217,7 @@ func (x *exchange) receiveHeader(cn *conn, br *bufio.Reader) error {
 	return nil
 }
 
-// listen sets the read deadline for the server's next heartbeat, if Request.Quiet is set.
+// listen makes the next read fail if the server sends nothing, not even a heartbeat, for Request.Quiet.
 func (x *exchange) listen(cn *conn) error {
 	if x.request.Quiet <= 0 {
 		return nil
@@ -229,7 +229,7 @@ func (x *exchange) listen(cn *conn) error {
 	return cn.SetReadDeadline(x.clock.deadline())
 }
 
-// takeBefore reads a body that has extra bytes before the event; see Request.Before.
+// takeBefore reads a response body in two parts: the prefix that Request.Before announces, and then the event.
 func (x *exchange) takeBefore(body io.Reader, length int64) (complete bool, err error) {
 	if x.before, err = readBefore(x.request, x.fields, body); err != nil {
 		return false, err

@@ -54,8 +54,8 @@ const (
 	// slowDial is the connect time above which the server counts as overloaded. A slow connect suggests that the server dropped
 	// the SYN, which is retransmitted after a second.
 	slowDial = 500 * time.Millisecond
-	// noAnswer is how long the limiter waits without any answer before it raises the limit. The step may just be slow, yet able
-	// to handle many requests at once.
+	// noAnswer is how long requests may queue without any response before the limit is raised anyway. A slow step may still be able to
+	// handle many requests at once.
 	noAnswer = 2 * time.Second
 	// watchInterval is how often the limiter checks for a server that has stopped answering, while attempts wait for a slot.
 	watchInterval = time.Second
@@ -70,7 +70,7 @@ func newLimiter(maxActive int) *limiter {
 	return g
 }
 
-// limitTo sets the upper bound on attempts in flight. It is called for each attempt, and rarely changes anything.
+// limitTo sets the maximum to which the adaptive limit may grow. It is called for each attempt, and is cheap if nothing changes.
 func (g *limiter) limitTo(maxActive int) {
 	if g.asked.Load() == int64(maxActive) {
 		return
@@ -95,8 +95,8 @@ func (g *limiter) atLeast(pods int) {
 	g.admitWaiting()
 }
 
-// acquire waits until a slot is available for l or ctx ends. Call release to give the slot back. If "free" is true, the attempt
-// bypasses the adaptive limit and is bound only by maxActive.
+// acquire waits until the concurrency limit admits a request to a URL path, or ctx ends. Call release when the request is over. If "free"
+// is true, the request skips the adaptive limit, and only maxActive applies.
 func (g *limiter) acquire(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	g.mu.Lock()
 	return g.enter(ctx, l, free)
@@ -120,7 +120,7 @@ func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Du
 	return 0, nil
 }
 
-// queue blocks an attempt on l until it gets a slot. It is called with g.mu held, and unlocks it.
+// queue waits in the URL path's queue until the request gets a concurrency slot. It is called with g.mu held, and unlocks it.
 func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err error) {
 	since := time.Now()
 	at := g.wait(l, since)
@@ -155,8 +155,8 @@ func (g *limiter) queue(ctx context.Context, l *lane) (waited time.Duration, err
 	return time.Since(since), context.Cause(ctx)
 }
 
-// release ends an attempt on l that began at the given time, and adjusts the limit according to its outcome. busy reports whether
-// the server refused the attempt for lack of capacity.
+// release frees a finished request's concurrency slot, and adjusts the limit according to the outcome. It reports whether the server
+// refused the request for lack of capacity.
 func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 	now := time.Now()
 	took := now.Sub(began)
@@ -173,10 +173,10 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		busy = g.answersOthers(now)
 	case hungUp, crowded:
 		g.lowerFor(l, began, now)
-		// If the server hung up on our only request in flight, this event may be the cause, so do not report overload.
+		// A server that hangs up on our only request is probably not overloaded. The event itself may be the cause.
 		busy = g.answersOthers(now) && (o != hungUp || g.active > 1)
 	case late:
-		// A timeout suggests overload only if the previous response was slow too. After a fast response, blame this event instead.
+		// The request timed out. Assume overload only if the previous response was slow too. Otherwise the event is the likely cause.
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}
@@ -222,8 +222,8 @@ func (g *limiter) lower(began, now time.Time) {
 	g.raise(max(1, afterRefusal*min(g.limit, float64(g.active))))
 }
 
-// watch raises the concurrency limit when requests queue up and no responses arrive. The step may just be slow. Even if it hangs, queued
-// events must be tried, so that they can fail and reach the dead letter sink.
+// watch raises the concurrency limit when requests queue up and no responses arrive. If the step is just slow, it may handle more at once.
+// If it hangs, the queued events must still be sent, so that they can fail and reach the dead letter sink.
 func (g *limiter) watch() {
 	now := time.Now()
 	g.mu.Lock()

@@ -71,7 +71,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 	}
 }
 
-// limitStall sets a write deadline of lingerStall if net/http has already called Close. It reports whether it set the deadline.
+// limitStall keeps an upload from hanging after net/http has called Close, by setting a write deadline. It reports whether it did.
 func (c *lingeringConn) limitStall() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

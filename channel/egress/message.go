@@ -25,7 +25,7 @@ type outgoing struct {
 // userAgent is sent because some firewalls answer 403 to a request without one.
 const userAgent = "Sidestep"
 
-// message adds the headers of a request, and returns the part of its body that is in memory.
+// message encodes r as an HTTP request. It calls add for each header, and returns the part of the body that is in memory.
 func message(add func(name, value string), r *Request, f Format) []byte {
 	add("user-agent", userAgent)
 	if r.PreferReply {
@@ -52,7 +52,7 @@ func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)
 }
 
-// newOutgoing returns the request body for e. Pass the bytes that message() returned.
+// newOutgoing returns the request body for an event. "data" is the part that is in memory, as the function message returned it.
 func newOutgoing(data []byte, e *event.Event, f Format) *outgoing {
 	o := &outgoing{data: data, length: int64(len(data)), structured: structured(e, f)}
 	if e.Payload == nil {
@@ -94,7 +94,7 @@ func (o *outgoing) open(ctx context.Context) (io.ReadCloser, error) {
 // attemptBody is a body that knows the context of its attempt.
 type attemptBody interface{ attempt() context.Context }
 
-// ofAttempt implements attemptBody.
+// ofAttempt is embedded in request bodies to carry the request's context; see attemptBody.
 type ofAttempt struct{ ctx context.Context }
 
 func (a ofAttempt) attempt() context.Context { return a.ctx }
@@ -172,7 +172,7 @@ func (s *sending) Close() (err error) {
 	return s.payload.Close()
 }
 
-// sendingChunks is a request body in transit whose bytes can be written without a copy.
+// sendingChunks is a request body that hands out its payload's own buffers, so that they can be written without a copy.
 type sendingChunks struct {
 	*sending
 	chunks event.Chunked

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// perByte separates transfer time from a step's processing time. At most this much per byte (about 16 MB/s) counts as transfer.
+// perByte is the longest that we expect the transfer of one byte to take (about 16 MB/s). Time beyond that is blamed on the step.
 const perByte = 60 * time.Nanosecond
 
 // moving estimates how much of the given duration was spent transferring n bytes.

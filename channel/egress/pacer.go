@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pacer is a Sender that can enforce Target.Rate. For a target with MaxInFlightPerPod, it can also wait until a pod exists.
+// Pacer is a Sender that can wait until Target.Rate allows another event. With MaxInFlightPerPod, it also waits until a pod exists.
 type Pacer interface {
 	Sender
 	// Turn waits until one more event may be sent to t, and then returns true. It gives up and returns false after a few seconds,
@@ -17,7 +17,7 @@ type Pacer interface {
 const (
 	// turnWait is how long Pacer.Turn waits for the rate limit before it gives up.
 	turnWait = 3 * time.Second
-	// lateTurn is how much lost time the rate limiter catches up on, by shortening the next pause.
+	// lateTurn keeps the rate accurate: if an event is sent up to this much too late, the next pause is shortened to make up for it.
 	lateTurn = 20 * time.Millisecond
 )
 

@@ -7,18 +7,19 @@ import (
 	"time"
 )
 
-// Each URL path that a workflow task calls gets its own share (lane) of the server's concurrency limit, so that one path cannot block the
-// others. A task with IDs in its URLs would get a new share for every call. So the lanes per task are capped, and further paths share one.
+// A server's concurrency limit is divided among lanes, normally one per URL path, so that one path cannot block the others. But a workflow
+// task that calls /orders/1, /orders/2 and so on would get a new lane for every call. So each task gets a limited number of lanes. Its
+// remaining paths all use one shared lane.
 const (
-	// movingPaths limits how many responsive URL paths of a task get their own lane. maxPaths is the limit including stalled paths.
+	// A task has lanes for at most movingPaths URL paths that respond, and for at most maxPaths including those that hang.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is like acquire, but gives each URL path of a workflow's calls its own share (lane) of the concurrency limit. It returns the
-// lane used. For an event, pass an empty path to use the given lane.
+// acquireAt is acquire for a workflow task, which may call many URL paths. It first picks the lane that tracks this path, and returns it.
+// Event deliveries pass an empty path, and always use the given lane.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -31,8 +32,8 @@ func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free
 	return l, waited, err
 }
 
-// lend picks the concurrency share (lane) for the URL path with this hash. The path gets its own if one is available, and shares l if not.
-// The caller must hold limiter.mu.
+// lend returns the lane for one URL path of a workflow task, given the path's hash. The receiver is the task's shared lane, which is
+// returned if the path cannot have its own. The caller must hold limiter.mu.
 func (l *lane) lend(path uint64) *lane {
 	idle, moving := -1, 0
 	for i, p := range l.paths {
@@ -40,8 +41,8 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		// Keep the lane of a busy or recently failed path. Reassigning it would forget that path's concurrency limit, and overload the
-		// server again.
+		// Do not take a lane away from a path that is busy or has failed recently. We would forget that path's concurrency limit, and
+		// overload the server again.
 		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth:
 			moving++
 		case idle < 0:
@@ -49,7 +50,7 @@ func (l *lane) lend(path uint64) *lane {
 		}
 	}
 	switch {
-	// If other paths are already sharing l, use it for this path too. A single lane learns the server's capacity best.
+	// The task already has more paths than lanes. Use the shared lane, because one common limit adapts best to the server's capacity.
 	case l.isBusy() && !l.stalled:
 		return l
 	case moving >= movingPaths, idle < 0 && len(l.paths) == maxPaths:
@@ -64,7 +65,7 @@ func (l *lane) lend(path uint64) *lane {
 
 func (l *lane) isBusy() bool { return l.active > 0 || l.waiting.Len() > 0 }
 
-// useLent marks l.paths[i] as most recently used, and returns it.
+// useLent returns l.paths[i], and moves it to the end of that list, so that it is the last to be reassigned to another URL path.
 func (l *lane) useLent(i int) *lane {
 	p := l.paths[i]
 	p.lent = time.Now()

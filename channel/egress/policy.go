@@ -20,8 +20,9 @@ const (
 	Structured               // application/cloudevents+json
 )
 
-// Early controls whether a step may start receiving a large event while the previous step is still writing it. If the writer fails, we
-// reset the connection. A proxy turns that reset into a normal close, so behind a proxy some servers accept the truncated body.
+// Early controls whether a step may start receiving a large event while the previous step is still writing it. That is unsafe behind a
+// proxy. If the previous step fails, we reset the connection, but a proxy passes the reset on as a normal close. Some servers then accept
+// the truncated body.
 type Early uint8
 
 // The values of Early.
@@ -64,10 +65,10 @@ type Target struct {
 	Audience, Identity string
 	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
-	// HTTPLink makes payload download links (see Reference) always use http. By default, a step that is called within its pod gets a file
-	// URL.
+	// HTTPLink makes the download URL of a payload (see Reference) an http URL. Without it, a step that is called by the sidecar in its own
+	// pod gets a file URL.
 	HTTPLink bool `json:",omitempty"`
-	// Early controls when an event that is not yet complete may be streamed to this step.
+	// Early says whether this step may start receiving a large event while the previous step is still writing it.
 	Early Early `json:",omitempty"`
 	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can
 	// handle.
@@ -78,16 +79,18 @@ type Target struct {
 	PerPodIgnored     bool `json:",omitempty"`
 	// Rate limits the events per second, across all users of the same Client. 0 means no limit.
 	Rate float64 `json:",omitempty"`
-	// LimitKey separates steps on one server: targets share MaxInFlight and Rate only if host, port and key are equal.
+	// LimitKey gives steps on the same host and port separate limits. Only targets with the same key share MaxInFlight and Rate.
 	LimitKey string `json:",omitempty"`
-	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
+	// PerKey sets separate limits for each value of an event attribute, such as a customer ID. Request.Ticket enforces them.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink gives the event a different id for each callback URL. Targets such as a JobSink drop repeated ids. With this option they
-	// still drop a retry, but accept an event that is resent after its callback failed.
+	// IDPerLink is for targets, such as a JobSink, that ignore an event whose id they have already seen. It gives the event a different id
+	// for each callback URL. A plain retry is still ignored. But an event that is resent after its callback failed has a new URL, and is
+	// accepted.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`
-	// Wake is NoWake, or the path of a GET request that wakes the server ahead of an event. Knative Services need no path.
+	// Wake is the URL path to GET in order to start a server that has scaled to zero, before an event needs it. A Knative Service needs no
+	// path. NoWake turns waking off.
 	Wake string `json:",omitempty"`
 }
 

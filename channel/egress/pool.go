@@ -73,8 +73,8 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	return p
 }
 
-// take returns an idle connection, or dials a new one if there is none. The flag "fresh" makes take always dial. The flag "open"
-// makes it skip connections that the OS knows to be closed.
+// take returns an idle connection, or dials if there is none. If "fresh" is true, it always dials. If "open" is true, it asks the OS about
+// a connection that has been idle for a while, and skips it if it is closed.
 func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (*conn, error) {
 	for !fresh {
 		c := p.pop()

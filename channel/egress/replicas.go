@@ -37,16 +37,16 @@ type Replicas interface {
 	SetLimit(limit int)
 }
 
-// Replica is a pod that is called directly, using the scheme of the target's URL, and whose results are tracked. If its Address is empty,
-// the request goes to the host in that URL.
+// Replica is a pod that we call directly, with the scheme of the target's URL. The result of each call updates the pod's health. If its
+// Address is empty, the request goes to the URL's host instead.
 type Replica interface {
 	Server
 	// Name returns the pod's name. The string never changes.
 	Name() *string
 	// Host, if not "", replaces the URL's host in the Host header and in certificate verification.
 	Host() string
-	// End releases the Replica, and is called instead of Done. No method may be called afterwards. End reports whether this pod
-	// keeps failing while another pod is healthy.
+	// End releases the pod and records how the call went. Call it instead of Done, and call no method afterwards. It returns true if this
+	// pod keeps failing while another pod is healthy.
 	End(Health) (outlier bool)
 }
 
@@ -72,7 +72,7 @@ type noPodError struct{}
 func (noPodError) Error() string   { return ErrDial.Error() + ": waiting for a pod" }
 func (noPodError) Unwrap() []error { return []error{ErrNoPlace, ErrDial} }
 
-// route says how one request chooses its server. The zero value means the URL.
+// route says how to pick the pod that gets a request. With the zero value, the request goes to the host in the target's URL.
 type route struct {
 	direct   bool // ask Config.Direct
 	replicas Replicas
@@ -80,7 +80,7 @@ type route struct {
 	limit    int
 }
 
-// routeTo returns the route to e's pods, if they are known.
+// routeTo returns a route that calls the endpoint's pods directly, or the zero route if the pods are unknown.
 func (c *Client) routeTo(e *endpoint, limit int) (w route) {
 	if c.Replicas == nil || e.proxied {
 		return w
@@ -92,8 +92,8 @@ func (c *Client) routeTo(e *endpoint, limit int) (w route) {
 	return w
 }
 
-// SetLimits applies t's concurrency limits to requests that are queued with an older version of t. Once it has been called for a
-// service, it must be called for each change of that service's limits.
+// SetLimits applies a target's changed concurrency limits at once, even to requests that are already queued. After the first call for a
+// service, the caller must report every later change of that service's limits too.
 func (c *Client) SetLimits(t *Target) {
 	e, err := c.endpoint(t)
 	if err != nil {
@@ -102,13 +102,13 @@ func (c *Client) SetLimits(t *Target) {
 	if w := c.routeTo(e, t.MaxInFlightPerPod); w.replicas != nil {
 		w.replicas.SetLimit(cmp.Or(t.MaxInFlightPerPod, math.MaxInt))
 	}
-	// Leave the limiter alone while it has the default limit, which means that no request has been sent with a MaxInFlight.
+	// Update MaxInFlight only if an earlier request has set one. Otherwise the limiter keeps its default until Send sets it.
 	if l := e.pool.limiter; l.asked.Load() != int64(c.MaxConnsPerHost) {
 		l.limitTo(cmp.Or(t.MaxInFlight, c.MaxConnsPerHost))
 	}
 }
 
-// routeOf returns the route of an event.
+// routeOf decides whether an event goes straight to a pod, or to the host in the target's URL.
 func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 	if r.PreferReply {
 		w = c.routeTo(e, r.Target.MaxInFlightPerPod)
@@ -119,6 +119,6 @@ func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 		w.key = r.Event.Get("partitionkey")
 		return w
 	}
-	// Send at-most-once requests through the gateway. A pod that we pick ourselves may just have gone away, and we could not try another.
+	// A pod that we pick may just have exited, and an at-most-once request could not try another. So leave those to the gateway.
 	return route{direct: c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once}
 }

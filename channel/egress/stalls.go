@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// Stall detection keeps one hanging URL path from using up a host's concurrency limit. A path is stalled if it keeps another path waiting,
-// and has been silent for much longer than that path's response time. Other paths may then ignore the slots that the stalled path
-// occupies. A small, overloaded server can look stalled too, so detection pauses after a refused or slow connect.
+// Stall detection keeps one hanging URL path from using up a host's concurrency limit. Suppose that requests to /a occupy the slots while
+// requests to /b wait. If /a stays silent for much longer than /b takes to respond, /a counts as stalled. Other paths may then treat its
+// slots as free. A small, overloaded server can look stalled too, so detection pauses after a refused or slow connect.
 const (
 	stallTick = 100 * time.Millisecond
-	// A URL path counts as stalled after a silence of at least minStall. The exact timeout scales with the response time of the path that
-	// it is holding up (see stallTimeout). Until that time is known, firstStall is the maximum.
+	// These bound how long a URL path may be silent before it counts as stalled (see stallTimeout). minStall is the minimum. firstStall is
+	// the maximum while the waiting path's response time is still unknown.
 	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )
 
-// free returns the number of free slots available to l.
+// free returns how many concurrency slots are free for a URL path. Slots of hanging paths count as free, unless this path hangs too.
 func (g *limiter) free(l *lane) int {
 	if l.stalled {
 		return int(g.limit) - g.active
@@ -24,7 +24,7 @@ func (g *limiter) free(l *lane) int {
 	return min(int(g.limit)+g.stalled, g.maxActive) - g.active
 }
 
-// stallTimeout returns how long the URL path l waits behind unresponsive paths before it treats them as stalled.
+// stallTimeout returns how long other URL paths may stay silent, while this path waits, before they count as hanging.
 func (g *limiter) stallTimeout(l *lane) time.Duration {
 	switch {
 	case l.took > 0:
@@ -64,7 +64,7 @@ func (g *limiter) findStalls() {
 	g.admitWaiting()
 }
 
-// moves clears l's stall state. It is called when l gets an answer or has nothing left in flight.
+// moves marks a URL path as not hanging. It is called when the path gets a response, or has nothing left in flight.
 func (g *limiter) moves(l *lane) {
 	if l.stalled {
 		g.stalled -= l.active
@@ -72,7 +72,7 @@ func (g *limiter) moves(l *lane) {
 	l.stalled, l.silent = false, 0
 }
 
-// track updates the list of busy lanes and the count of stalled requests, after l's number of requests in flight has changed by n.
+// track updates g.busy and g.stalled after a request to a URL path has started (n is 1) or ended (n is -1).
 func (g *limiter) track(l *lane, n int) {
 	if l.stalled {
 		g.stalled += n
@@ -88,7 +88,7 @@ func (g *limiter) track(l *lane, n int) {
 	}
 }
 
-// firstMoving returns the first waiting lane that has not stalled, or nil.
+// firstMoving returns the waiting URL path that is next in line, skipping paths that hang. It returns nil if there is none.
 func (g *limiter) firstMoving() (first *lane) {
 	for i, l := range g.waiting {
 		if !l.stalled && (first == nil || g.waiting.Less(i, first.index)) {

@@ -19,22 +19,22 @@ import (
 // Step 2 therefore never receives a complete event until the caller of Send decides that it should. Until then the caller may
 // Abort, and step 2 sees a truncated request.
 //
-// An answer that fits in Request.ReplyMemory is buffered completely. A larger one passes through a sliding window and is not
-// retained; Passed reports true for its event. If step 2 falls behind, the answer (or its unread remainder) is written to the
-// spool or the payload store, and step 2 continues reading from there.
+// An answer that fits in Request.ReplyMemory stays in memory. A larger one goes through a ring buffer, and is gone once it has been sent
+// (see Passed). If step 2 reads too slowly, what is left of the answer goes to the Spooler or the payload store. Step 2 then gets the
+// data from there.
 
 // Relay decides whether to stream an answer to the next step while it is still arriving.
 type Relay interface {
-	// Offer proposes streaming a large binary-mode answer to the next step. To accept, call s.Forward. It runs on Send's goroutine once
-	// the response header arrives, with s as the answer's Payload. The duration is the step's processing time so far, without the upload.
+	// Offer is called on Send's goroutine when the header of a large binary-mode answer arrives. To stream the answer to the next step,
+	// call s.Forward. The answer's Payload is s. "worked" is the step's processing time so far, not counting the upload.
 	Offer(answer *event.Event, s *Stream, worked time.Duration)
-	// Lend reserves up to n bytes for a stream's buffer, and returns the amount, which may be 0. If it is not 0, call giveBack once to
-	// release the memory, from any goroutine.
+	// Lend reserves up to n bytes of memory for a stream's buffer, and returns how many it got. Unless it got none, the caller must call
+	// giveBack once, from any goroutine.
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is the time after which a streamed request counts as slow. If a slow request fails, the receiving step may just have timed
-// out waiting for the previous step's data. It is then resent without using up a retry (Result.Again).
+// slowAnswer protects a step that times out because the previous step streams its data too slowly. If a streamed request fails after this
+// long with its body still incomplete, it is resent without using up a retry (Result.Again).
 const slowAnswer = time.Second
 
 // Stream pipes one step's answer to the next step while it is still arriving. After calling Forward, wait for the Send to the first step
@@ -79,8 +79,8 @@ func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout
 	}()
 }
 
-// Finish sends the last byte, which was held back, and waits for the next step's response. Durations in the Result count from this call.
-// If the pointer is not nil, it receives the start of the timeout in Unix nanoseconds.
+// Finish completes the request to the next step by sending the last byte, and waits for the response. Durations in the Result count from
+// this call. If "called" is not nil, it receives the time at which the request's timeout starts, in Unix nanoseconds.
 func (s *Stream) Finish(called *atomic.Int64) Result {
 	began := time.Now()
 	s.called = called
@@ -96,8 +96,8 @@ func (s *Stream) Finish(called *atomic.Int64) Result {
 // errAborted is the cause with which Abort cancels the forwarding attempt.
 var errAborted = errors.New("given up before the event was complete")
 
-// Abort cancels the request to the next step, which never gets the last byte. That step may have replied anyway. Use the Result only to
-// free that reply's payload and memory.
+// Abort cancels the request to the next step before its body is complete. The step may have replied anyway, so the caller must free the
+// payload and memory of any reply in the Result. The Result has no other use.
 func (s *Stream) Abort() Result {
 	s.cancel(errAborted)
 	res := s.await()
@@ -116,8 +116,8 @@ func (s *Stream) await() Result {
 	return s.result
 }
 
-// Rest returns the tail of the answer that was put in storage because the next step fell behind midway, or nil. The caller must
-// delete it after Finish or Abort.
+// Rest returns the stored end of a streamed answer, or nil. The end is stored if the next step began to read, but then fell behind. The
+// caller must delete it after Finish or Abort.
 func (s *Stream) Rest() event.Payload {
 	if !s.isPassed() {
 		return nil

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	// streamWindow is the buffer size for streaming an answer that does not fit in memory. It exceeds both ends' socket buffers, so
-	// sending a full buffer proves that the next step is reading.
+	// streamWindow is the buffer size for streaming an answer that does not fit in memory. It is more than the sockets at both ends can
+	// buffer. So once we have sent this much, we know that the next step is really reading.
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamTimeout limits how long the writer waits, in total, for the next step to drain a full buffer. Each byte read earns a little
-	// more time (perByte), so only a slow or stuck step hits the limit.
+	// streamTimeout is the time budget for waiting on the next step while the buffer is full. Waiting uses the budget up, and each byte
+	// transferred refills it by perByte. So only a slow or stuck step exhausts it.
 	streamTimeout = 250 * time.Millisecond
 )
 
-// buffer is a Stream's ring buffer, with one writer and one reader. Nothing is overwritten until the reader has consumed one full buffer.
-// So if the next step never starts reading, we can still store the whole answer.
+// buffer is a Stream's ring buffer. One writer fills it with a step's answer, and one reader sends it to the next step. If that step never
+// reads, we must be able to store the whole answer. So nothing is overwritten until the reader has consumed one full buffer.
 type buffer struct {
 	size int64
 	data []byte
@@ -54,8 +54,8 @@ func (b *buffer) wake() { b.update(func() {}) }
 
 func (b *buffer) release() { b.update(func() { b.released = true }) }
 
-// readerEnded tells the writer that the request to the next step is over. It returns false if that step cannot have got the whole event,
-// because the last byte is held back until Stream.Finish.
+// readerEnded tells the writer that the request to the next step is over. It reports whether Stream.Finish had already allowed the last
+// byte to be sent. If not, the step cannot have received the whole event.
 func (b *buffer) readerEnded(failed bool) (released bool) {
 	b.update(func() { b.ended, b.failed, released = true, failed, b.released })
 	return released
@@ -67,8 +67,8 @@ func (b *buffer) isPassed() bool {
 	return b.passed
 }
 
-// fill reads the answer into the given ring buffer. While the buffer is full it waits for the next step to read, in total for at most the
-// given limit. If that step is too slow, fill returns false, and the caller must store the data that b.unread returns.
+// fill copies a step's answer into the ring buffer. When the buffer is full, it waits for the next step to read; "limit" caps the total
+// wait. If that step is too slow, fill returns false, and the caller must store the data that b.unread returns.
 func (b *buffer) fill(data []byte, from io.Reader, limit time.Duration) (filled bool, err error) {
 	b.update(func() { b.data = data })
 	timeout := streamTimeout
@@ -124,8 +124,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer can be thrown away, because the request to the next step is over. After a failed
-// request, the answer is kept for a retry, provided that its start is still in the buffer.
+// unwanted reports whether the rest of the answer can be discarded. That is so once the request to the next step has succeeded. It is also
+// so if that request has failed and the answer's start is already overwritten, because the rest is useless for a retry.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -135,8 +135,8 @@ func (b *buffer) unwanted() bool {
 	return b.ended && b.passed
 }
 
-// unread returns the part of the answer to store for the reader. That is the whole answer if its start is still in the buffer, or else
-// only the bytes that have not been read yet.
+// unread returns the data that must be stored when the next step reads too slowly. If nothing was overwritten yet, that is the whole
+// answer. Otherwise it is the part that the step has not read.
 func (b *buffer) unread(rest io.Reader) event.Incoming {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,7 +150,7 @@ func (b *buffer) unread(rest io.Reader) event.Incoming {
 	return event.Incoming{Head: head, Rest: io.MultiReader(bytes.NewReader(wrapped), rest), Length: b.size - b.storedFrom}
 }
 
-// continueIn makes the reader continue from p, the stored copy of the data that b.unread returned.
+// continueIn tells the reader where the data from b.unread was stored, so that it can read on from there.
 func (b *buffer) continueIn(p event.Payload) { b.update(func() { b.stored = p }) }
 
 // errPassed is returned on an attempt to read data that was streamed to a step and then discarded.
@@ -197,7 +197,7 @@ func (r *bufferReader) Next(limit int) ([]byte, error) {
 	return part, err
 }
 
-// await returns the next bytes in the buffer. If they must be read from the store instead, it returns only their count.
+// await waits for more data and returns it. If that data is in the store instead of the buffer, it returns how many bytes to read there.
 func (r *bufferReader) await(limit int64) (part []byte, stored int64, err error) {
 	b := r.of
 	b.mu.Lock()

@@ -25,14 +25,14 @@ import (
 //	                    |      '-- stragglers: deleted one by one, by the process that has acked them
 //	                    '--------- up to the lowest ack floor of the log's consumers: purged
 //
-// A purge also makes the server forget which records were nacked, so they are redelivered only after AckWait. An ordered log
-// still keeps its order, because the leader waits until it has received every unacked record (see order.recover).
+// A purge has a side effect: the server forgets which records were nacked, and redelivers them only after AckWait. That does not
+// reorder an ordered log, because the subscriber that leads the group first waits for all unacked records (see order.recover).
 
 const (
 	// largeLog is the size in bytes above which every cleanup round purges a log's acked records. Smaller logs wait longer, because each
 	// purge makes all consumers recount their backlog.
 	largeLog = 256 << 10
-	// listPause is how long trimOnce sleeps for each consumer that it listed, to limit the load on the servers.
+	// listPause limits the load of listing consumers. After listing n consumers, trimOnce sleeps for n times this long.
 	listPause = 2 * time.Millisecond
 	// trimWarnAfter is how long trimming must keep failing before a warning is logged. Brief failures are normal during elections.
 	trimWarnAfter = time.Minute
@@ -102,8 +102,8 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns records that all the given consumers have acked, but that a purge cannot reach because an earlier record is unacked.
-// It knows only this process's acks, and uses those sent before the given time.
+// stragglers returns the acked records that come after an unacked one, where a purge cannot remove them. All the given consumers must have
+// acked them. The server does not report out-of-order acks, so it looks at the acks that this process sent before the given time.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,8 +141,8 @@ func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstr
 	return readers
 }
 
-// lowestFloor returns the sequence up to which all the given consumers have acked, but at most the stream's last sequence. Read that last
-// sequence before listing the consumers: newer records may be needed by a consumer created after the listing.
+// lowestFloor returns the sequence up to which all the given consumers have acked. Pass the stream's last sequence, read before the
+// consumers were listed. It caps the result, because a consumer created since then may need the newer records.
 func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	for _, c := range readers {
 		last = min(last, ackFloor(c))
@@ -169,8 +169,8 @@ func (b *Backend) trim() {
 		})
 		for n := range b.names.streams {
 			s := &b.shards[n]
-			// Check the stream more often while this process has unacked records from it. If NATS wrongly counts those records as acked, we must
-			// notice before another process purges them.
+			// NATS can wrongly count records as acked while we are still processing them. We must notice before another process purges
+			// them, so check more often while this process consumes a channel's log from this stream.
 			holds := slices.ContainsFunc(s.trim.members, func(m *member) bool { return m.deletions == nil })
 			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && (holds || s.trim.hasAcks()) {
 				s.trim.last = time.Now()
@@ -253,7 +253,7 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	was, known := t.logs[subject]
 	now = was
 	now.readers, now.floor = len(readers), lowestFloor(readers, state.LastSeq)
-	// Find out whether a new subject belongs to a side log. Look again if a side log has no consumers, because it may have been deleted.
+	// Look up whether the subject is a side log, and cache the result. Repeat that if it has no consumers: it may have been deleted.
 	if !known || now.side != nil && len(readers) == 0 {
 		if now.side, err = s.b.sideLogAt(ctx, subject); err != nil {
 			return now, err
@@ -262,8 +262,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	switch {
 	case stream.Config.Retention != jetstream.LimitsPolicy:
 	case now.side != nil:
-		// In a side log, purge only records that are older than the consumer. Newer records may be unacked although NATS counts them as
-		// acked; see skipped.go.
+		// NATS can wrongly count records as acked (skipped.go). So in a side log, purge only the records before the consumer's start.
+		// Subscribers delete the later records themselves.
 		_, group, _, _ := backend.ParseSideLog(now.side.Name)
 		own := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == consumer(now.side.Incarnation, group) })
 		if own < 0 {
@@ -303,8 +303,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	return now, nil
 }
 
-// isStalled reports whether a consumer has unacked records but no recent delivery. In that state a NATS bug makes purging unsafe: a leader
-// elected during the purge forgets the unacked records.
+// isStalled reports whether a consumer has unacked records but no recent delivery. Purging its log is then unsafe because of a NATS bug: if
+// the consumer gets a new leader during the purge, that leader forgets the unacked records.
 func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
 	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
 }

@@ -69,7 +69,7 @@ func (b *Backend) usageByNamespace(limit int64) (map[string]int64, error) {
 	return s.uses, nil
 }
 
-// divide attributes a stream's bytes to namespaces.
+// divide estimates how many of a stream's bytes belong to each namespace, and adds them to s.uses.
 func (s *usage) divide(stream jetstream.Stream) error {
 	info, err := ask(s.ctx, s.catalog.requests, s.config.RequestTimeout, func(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return stream.Info(ctx, jetstream.WithSubjectFilter(s.names.logSubject(">")))
@@ -147,7 +147,7 @@ type owners struct {
 	read        time.Time // when the cache was last reset
 }
 
-// readOwners reads the catalog entries that were written since readOwners last ran.
+// readOwners updates the cache of which namespace owns each log. It reads only the logs created or deleted since its last call.
 func (b *Backend) readOwners() error {
 	o := &b.quota.owners
 	// Rebuild an old cache. The catalog's tombstones expire after forgetAfter, so an incremental update could miss a deletion.

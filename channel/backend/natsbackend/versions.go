@@ -67,7 +67,8 @@ func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamCo
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		// Send the request twice. A restarted node replays an operation only if a later operation shows that the first was committed.
+		// Send the request twice. After a restart, a node replays the first request only if it also finds a later one, which proves that
+		// the first was committed.
 		for range 2 {
 			_, _ = js.CreateStream(ctx, c) // Ignore errors: the update has succeeded, and this is only a precaution.
 		}
@@ -82,8 +83,7 @@ type overdue struct {
 	until    time.Time
 }
 
-// check returns the lease's revision if the lease has not been renewed for a full TTL, and otherwise 0. It queries the broker
-// once per TTL.
+// check returns the lease's revision if nobody has renewed the lease for a full TTL, or else 0. It asks the broker once per TTL.
 func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 {
 	if time.Now().Before(o.until) {
 		return 0
@@ -104,11 +104,11 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	return 0
 }
 
-// watchedLeases keeps our timers for other processes' leases running across subscriptions. We treat a lease as expired only after watching
-// it go unrenewed for a full TTL. Short-lived subscriptions, such as those that move a log, would never get that far on their own.
+// watchedLeases remembers how long other processes' leases have gone without renewal. We must watch a lease for a full TTL before we treat
+// it as expired. A subscription may end sooner, as during a move between backends, so the next one continues its timer.
 type watchedLeases struct{ bySubject sync.Map }
 
-// watchedFor is how long a lease is remembered if nobody asks for it again.
+// watchedFor is how long watchedLeases keeps a lease's timer for the next subscription.
 const watchedFor = 10 * time.Minute
 
 func (w *watchedLeases) leave(subject string, seen overdue) {

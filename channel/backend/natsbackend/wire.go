@@ -49,9 +49,9 @@ const (
 	// buffer that Read uses.
 	maxLine  = 8 << 10
 	wireRead = 16 << 10
-	// wirePiece is how many bytes the server has to accept within stuckAfter.
+	// wirePiece is the size of one write. The connection counts as stuck if one write takes longer than stuckAfter.
 	wirePiece = 64 << 10
-	// keepOut is the capacity of the largest buffer that is reused for the next Write.
+	// keepOut limits the memory kept between Writes: a larger output buffer is dropped instead of reused.
 	keepOut = 256 << 10
 )
 
@@ -156,7 +156,7 @@ func payload(line []byte) int {
 // lastField returns the index of the line's last field. The line must have no trailing space.
 func lastField(line []byte) int { return bytes.LastIndexByte(line, ' ') + 1 }
 
-// unhead rewrites a record's HMSG line in place as a MSG line, so that the library treats the headers as payload.
+// unhead keeps the NATS library from parsing a record's headers. It changes HMSG to MSG in place, so they look like payload.
 func unhead(line []byte) {
 	total := lastField(bytes.TrimRight(line, " \r\n"))
 	size := lastField(bytes.TrimRight(line[:total], " "))
@@ -226,7 +226,7 @@ func (w *wire) push(b []byte) (n int, err error) {
 	return n, err
 }
 
-// send returns the bytes to write for b. For each record that has headers, it rewrites the PUB line as HPUB.
+// send rewrites the NATS library's output for the server: the PUB line of a record with headers becomes HPUB.
 func (w *wire) send(b []byte) []byte {
 	s := &w.sent
 	w.out = w.out[:0]

@@ -25,11 +25,11 @@ type Group struct {
 // Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
-	// Purpose selects the destination group's side log that receives the main log's records. With "", they go to To.Log itself, which must
-	// be new and must not be read until the move is done.
+	// Purpose says where the records of From.Log go. If it is set, they go to the destination group's side log with this purpose. If it is
+	// "", they go to To.Log. That log must then be new, and nobody may read it until the move is done.
 	Purpose string
-	// Growing means that the source log keeps receiving records that are not meant for this group. Records stored after the move began are
-	// acked instead of moved. Growing requires an empty Purpose.
+	// Growing means that From.Log stays in use, and keeps getting new records that this group should not receive. Records stored after the
+	// move began are then acked without being copied. Purpose must be empty.
 	Growing bool
 }
 

@@ -86,7 +86,7 @@ func compare(a, b backend.Position) int {
 
 // Options configures Carry.
 type Options struct {
-	// Only lists the positions of the records to move. Nil means all records present when Carry is called, up to Options.Most.
+	// Only lists the positions of the records to move. If it is nil, Carry moves the current backlog, limited by the field Most.
 	Only map[backend.Position]bool
 	Most int64 // maximum number of records; 0 means no limit
 	// AtOnce is how many records are moved concurrently. With 0 they are moved one at a time, in order.
@@ -164,8 +164,8 @@ func (c *Carrier) Carry(
 	}
 	atOnce := max(1, o.AtOnce)
 	if c.member == nil {
-		// Records that we skip stay unacked until Close, so the limit on unacked records must cover the whole backlog. We cannot nack
-		// them: the broker would send them straight back.
+		// We cannot nack the records that we skip, because the broker would send them straight back. They stay unacked until Close, so
+		// allow as many unacked records as the whole backlog.
 		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
 		if err != nil {
 			return ignoreGone(err)

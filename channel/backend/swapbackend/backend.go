@@ -19,19 +19,19 @@ type Config struct {
 	Home func(log string) string
 	// Refused is called when a Publish fails because its log is missing or sealed. It must not block, and may be nil.
 	Refused func(log string)
-	// Copying is called before a record is copied to another backend, which treats it as newly stored. If Copying fails, the copy
-	// is retried later. It may be nil.
+	// Copying, if set, is called before a record is copied to another backend. The copy counts as a new record there, so its stored
+	// payloads may have to be kept longer. If Copying fails, the copy is retried later.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left asks the broker whether a log has begun to move off the named backend. It must return true before the log is sealed there. Set
-	// it only if processes move logs without coordinating. Backend.Step then also blocks writes to each side log before checking that it
-	// is empty and deleting it.
+	// Left is needed only if one process may move a log without telling the others. It asks the broker whether the log has begun to move
+	// off the named backend. It must already return true by the time the log is sealed there. If Left is set, Backend.Step also blocks
+	// writes to each old side log while it checks that the side log is empty and deletes it.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// Backend implements backend.Backend on top of several others, called members. A Place says which of them hold a log. Side logs
-// share their main log's Place, so the per-log maps are keyed by main log.
+// Backend implements backend.Backend on top of several other backends, called members. It tracks which members store each log (see Place).
+// Side logs are stored with their main log, so the maps below are keyed by the main log's name.
 type Backend struct {
 	home    func(string) string
 	refused func(string)
@@ -191,9 +191,9 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold returns which backends store a log, and increments the result's publisher count. The caller must decrement it when done. A move
-// waits for that count to reach zero (see Joined). Without that wait, the log could move away and back during a slow Publish, and records
-// could be reordered.
+// hold registers a Publish in flight, and returns which backends store the log. The caller must decrement the result's "publishers" when
+// done. A move waits for registered calls (see Joined). Otherwise the log could move away and back during a slow Publish, which could
+// reorder records.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()

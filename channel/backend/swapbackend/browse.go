@@ -39,8 +39,8 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	return nil
 }
 
-// nextToBrowse returns the next backend to browse, or "" when done. It rereads the placement and always finishes with the newest
-// backend, because a move may start during the browse and copy records there.
+// nextToBrowse returns the next backend to browse, or "" when done. A move may start meanwhile, and copy records to a new backend. So each
+// call looks up the log's backends again, and the newest backend is always browsed last.
 func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	all := b.Place(log).All()
 	for _, member := range all {
@@ -54,8 +54,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the backends to skip when Browse resumes: those older than the backend that the position refers to. It fails if
-// any of the log's backends cannot browse.
+// membersBefore lets Browse resume from a position while a log is on several backends. It finds the position's backend, and returns the
+// older ones, which were already browsed. It fails if any of the log's backends cannot browse.
 func (b *Backend) membersBefore(ctx context.Context, log, group string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

@@ -7,14 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long a copy to a new backend keeps its subscription while waiting to be continued. That may never happen, for example
-// if the channel is deleted. Closing the subscription returns its records to the broker.
+// idleLimit is how long idleCarriers keeps an unused subscription open. The move may never continue, for example if the channel is deleted.
+// Closing the subscription returns its records to the broker.
 const idleLimit = 30 * time.Second
 
-// source identifies a group, on one backend, whose records are being copied to another backend.
+// source says where a move copies records from: the old backend, the log and the consumer group.
 type source struct{ member, log, group string }
 
-// idleCarriers keeps the subscriptions that copy records to a new backend open between the steps of a migration.
+// idleCarriers saves subscribing again and again. A move copies records in short rounds, and keeps its subscriptions here in between.
 type idleCarriers struct{ bySource sync.Map }
 
 type idleCarrier struct {
@@ -22,7 +22,7 @@ type idleCarrier struct {
 	limit *time.Timer
 }
 
-// take returns the idle carrier for a source, or a new one if there is none.
+// take returns the Carrier that the previous round of copying saved, or a new one if there is none.
 func (all *idleCarriers) take(from source) *records.Carrier {
 	if left, known := all.bySource.LoadAndDelete(from); known {
 		if idle := left.(*idleCarrier); idle.limit.Stop() {
@@ -32,8 +32,8 @@ func (all *idleCarriers) take(from source) *records.Carrier {
 	return new(records.Carrier)
 }
 
-// leave keeps a copy job's subscription open for reuse, for up to idleLimit. An error in closing it is ignored, because the broker
-// eventually redelivers unacked records.
+// leave saves c for the next round of copying, and closes it if none starts within idleLimit. An error from Close is ignored, because the
+// broker eventually redelivers unacked records.
 func (all *idleCarriers) leave(from source, c *records.Carrier) {
 	idle := &idleCarrier{Carrier: c}
 	idle.limit = time.AfterFunc(idleLimit, func() {
@@ -51,7 +51,7 @@ func (all *idleCarriers) close() {
 	}
 }
 
-// close closes the carrier, unless it has already been reused or has timed out.
+// close closes the saved subscription, unless it is in use again or its timer has already closed it.
 func (idle *idleCarrier) close() {
 	if idle.limit.Stop() {
 		_ = idle.Close()

@@ -34,10 +34,10 @@
 //
 // # Decisions
 //
-//   - If two members have the same incarnation of a log, they are the same broker, and nothing is moved.
+//   - If two members report the same unique ID for a log, they are the same broker, and nothing is moved.
 //   - A process may still be reading from a member on which the moving process has already deleted the log. It then waits for the
 //     new placement instead of reporting the log as missing.
-//   - A new backend is opened before anything moves, and is rejected if its record size limit is below the claim check threshold.
+//   - A new backend is opened before anything moves, and is rejected if it cannot hold the largest payload that stays in a record.
 //   - An unacked record in memory delays the end of its log's move. For an ordered log, it also delays reading the new member.
 //   - Brokers store partitions as side logs, so every release deletes, moves and counts them together with their log.
 package swapbackend

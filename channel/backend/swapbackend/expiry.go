@@ -12,7 +12,7 @@ type expirer interface {
 // trimmer is a backend that removes acked records itself, because its broker does not.
 type trimmer interface{ Growing() int }
 
-// Kept returns an error if one of the log's brokers is known to delete unacked records. The error explains how to fix that.
+// Kept checks that the log's brokers keep records until they are acked. If one is known not to, the error explains how to fix it.
 func (b *Backend) Kept(log string) error {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -33,7 +33,7 @@ func (b *Backend) Kept(log string) error {
 	return errors.Join(errs...)
 }
 
-// Expiring returns the number of logs whose records could expire before they are acked.
+// Expiring returns the number of logs whose broker could delete unacked records, for example after Kafka's retention time.
 func (b *Backend) Expiring() (logs int) {
 	eachOfKind(b, func(m expirer) { logs += m.Expiring() })
 	return logs

@@ -71,7 +71,7 @@ func (s *subscription) joined() bool {
 	return at != nil && at.Equal(s.b.place(s.log))
 }
 
-// join subscribes on each backend that placement p reads from, and reports whether all subscribes succeeded.
+// join subscribes on each backend from which the log must be read now. It reports whether that succeeded on all of them.
 func (s *subscription) join(ctx context.Context, p Place) (all bool, err error) {
 	s.joining.Lock()
 	defer s.joining.Unlock()
@@ -101,8 +101,8 @@ func (s *subscription) aside() bool { return isAside(s.log) }
 // isAside reports whether log is a side log other than a partition.
 func isAside(log string) bool { return backend.MainLog(log) != log && !backend.IsPartition(log) }
 
-// open returns the subscription on the named backend, subscribing if necessary. Pass former=true for a backend that the log has left. A
-// group created after the move does not exist there and has nothing to read, so open returns nil, nil.
+// open returns the subscription on the named backend, subscribing if necessary. Pass former=true if the log has moved off that backend. The
+// group may be missing there, because it was created after the move. There is nothing to read then, and open returns nil, nil.
 func (s *subscription) open(ctx context.Context, member string, former bool) (*feed, error) {
 	for _, f := range *s.feeds.Load() {
 		if f.member == member {
@@ -159,7 +159,7 @@ func (s *subscription) read(wanted []*feed) {
 	s.rouse()
 }
 
-// retire closes all underlying subscriptions except the wanted ones. Their buffered records return to the broker.
+// retire closes the subscriptions on backends that are no longer read. Their buffered records return to the broker.
 func (s *subscription) retire(wanted []*feed) {
 	for _, f := range *s.feeds.Load() {
 		if slices.Contains(wanted, f) {

@@ -51,7 +51,7 @@ func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to s
 	return p, nil
 }
 
-// same reports whether the named backends are really one broker. They are if all return the same unique ID for the log.
+// same reports whether the named backends are really one broker. It finds out by comparing the log's unique ID on each of them.
 func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (bool, error) {
 	var first backend.Incarnation
 	for i, name := range members {
@@ -72,8 +72,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release deletes a moved log from its oldest former backend once it is drained there, and returns p without that backend. It moves the
-// side logs first, because an ordered log may not drain until its reader has seen a whole side log.
+// release finishes a move off the oldest backend in p.Former. Once all records there are acked, it deletes the log there and returns p
+// without that backend. Side logs move first: an ordered log's consumer may have to read a whole side log before it acks anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(backend.ConfirmEmpty(ctx), l.Name, oldest); err != nil || !carried {

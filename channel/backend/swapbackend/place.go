@@ -70,8 +70,8 @@ func (p Place) Equal(q Place) bool {
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check rejects duplicate or unknown backend names. An unordered log's former backend may be unknown, because the records stuck there do
-// not block newer ones.
+// check rejects duplicate or unknown backend names. As an exception, p.Former may name an unknown backend if the log is unordered. The
+// records there cannot be read, but they do not block newer ones.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

@@ -9,11 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A stalled process can accidentally recreate a log on its old backend, where nobody reads it any more. Checking first does not help, as
-// no broker can check and create atomically. So after a log may have been created, Publish stores its record and then asks Config.Left
-// whether a move has begun. If so, Publish fails. If not, any later move will find the record.
+// A process that has missed a move can recreate the log on its old backend. Nobody would read the records that it publishes there. Checking
+// for a move first is racy, because no broker can check and create atomically. So if the log may have been created, Publish checks
+// afterwards: it stores the record, and then asks Config.Left whether a move has begun. If so, Publish fails. If not, the record is safe,
+// because any later move will find it.
 
-// doubt tracks whether this process may have accidentally recreated a log on its old backend. The zero value means that a check is needed.
+// doubt tracks whether Publish must check that a log was not recreated on a backend that it has left. The zero value means yes.
 type doubt struct {
 	begun, ended atomic.Int64 // started and finished operations that may have created the log
 	cleared      atomic.Int64 // exceeds the counter "begun" once Config.Left has confirmed that the log has not moved
@@ -67,10 +68,10 @@ func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Inca
 	return is, nil
 }
 
-// confirm double-checks the result of a publish. If the log may have moved to another backend, the record could be in a leftover log that
-// nobody reads. A success then becomes an error.
+// confirm turns a successful publish into an error if the log may have moved to another backend. The record could then be in a recreated
+// log on the old backend, which nobody reads.
 func (b *Backend) confirm(ctx context.Context, log, member string, err error) error {
-	// Another process could recreate the missing log here, even if it has moved to another backend. Make the next publish check for that.
+	// The log may be missing because it has moved, and another process could recreate it here. Make the next publish check for a move.
 	if errors.Is(err, backend.ErrNotFound) && !isAside(log) {
 		d := b.doubtOf(log, member)
 		d.begun.Add(1)

@@ -25,8 +25,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll calls DeleteIf recursively, once per backend, so that writes are blocked on all of them while drained() runs. The recursion
-// accumulates the log's groups, and whether any backend has the log.
+// deleteOnAll deletes a log on several backends. Writes must be blocked on all of them while drained() runs, so it nests one DeleteIf call
+// per backend. On the way, "groups" collects the log's groups, and "found" records whether any backend has the log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {

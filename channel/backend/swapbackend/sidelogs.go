@@ -84,7 +84,7 @@ func (b *Backend) sideLogsOn(ctx context.Context, member string, of ...string) (
 	return logs, err
 }
 
-// leaves reports whether s reads a side log that is moving away from f's backend.
+// leaves reports whether f reads a side log on its old backend, from which the records must be copied to the new one.
 func (s *subscription) leaves(f *feed) bool {
 	return s.aside() && slices.Contains(s.b.Place(s.log).Former, f.member)
 }
@@ -167,8 +167,9 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 	return done, nil
 }
 
-// CarryHeld lets a log finish moving to a new backend although one of its groups is paused. Nobody reads that group's records, so it moves
-// them to a side log on the new backend, for up to carryTime per call. It skips ordered logs, whose order would be lost.
+// CarryHeld keeps a paused consumer group from blocking a log's move to a new backend. That group would never drain the old log, so
+// CarryHeld moves its records to a side log on the new backend. One call copies for up to carryTime per partition. Ordered logs are
+// skipped, because their order would be lost.
 func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error {
 	p := b.Place(l.Name)
 	if l.Ordered || len(p.Former) == 0 {
@@ -186,8 +187,8 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 // carryOne moves records from an old backend to the named side log. It stops after carryTime, and returns how many records remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
-	// Copy an ordered side log concurrently, as only the order within each key matters. Other side logs are copied one record at
-	// a time, because their readers expect the oldest or first due record to come first.
+	// Readers of a side log expect the oldest or first due record to come first, so we normally copy one record at a time. In an ordered
+	// side log only the order within each key matters, so records without a key are copied concurrently.
 	if strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}

@@ -136,7 +136,7 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 				sleep.For(ctx, time.Millisecond)
 			}
 		case errors.Is(err, backend.ErrNotFound) && (s.gone(r) || r.ctx.Err() != nil):
-			// A move has deleted the log on this backend. Retry shortly, until this process learns where the log is now.
+			// The log has moved and was deleted here. Keep retrying until this process learns of the new backend.
 			sleep.For(ctx, placementPoll)
 		default:
 			return nil, err
@@ -153,7 +153,7 @@ func (s *subscription) gone(r *reading) bool {
 	return at == nil || !at.Equal(p) || slices.Contains(p.Former, r.feeds[0].member)
 }
 
-// Rest implements backend.Rester. It returns false while the subscription reads from several backends.
+// Rest implements backend.Rester: it calls wake() when a record may be ready. It declines while several backends are being read.
 func (s *subscription) Rest(wake func()) bool {
 	r := s.reading.Load()
 	if len(r.feeds) != 1 || s.some.Load() {
@@ -176,8 +176,8 @@ func (s *subscription) Rest(wake func()) bool {
 	return true
 }
 
-// Term implements backend.Leader. The term is unknown while the subscription reads from several backends during a move. That can happen to
-// a side log, but never to an ordered main log.
+// Term implements backend.Leader: it identifies this consumer's current period as group leader. The term is unknown while a move makes it
+// read from several backends. That can happen to a side log, but never to an ordered main log.
 func (s *subscription) Term() (term uint64, known bool) {
 	var from *feed
 	for _, f := range s.reading.Load().feeds {
@@ -221,14 +221,14 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	return ok && to.Give(d, address)
 }
 
-// rouse calls the function that Rest was given, if there is one.
+// rouse tells an idle consumer to call Receive again, if it has registered a callback with Rest.
 func (s *subscription) rouse() {
 	if wake := s.takeResting(); wake != nil {
 		wake()
 	}
 }
 
-// takeResting returns and clears the function passed to Rest.
+// takeResting removes and returns the consumer's wakeup callback (see Rest), or nil.
 func (s *subscription) takeResting() func() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -123,8 +123,8 @@ func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	return suspects, err
 }
 
-// acquit checks each message that has a suspicious tombstone, and records in the map whether it is absent, still stored, or really
-// deleted.
+// acquit finds out what became of each message whose tombstone may be false. It updates the map: the message is absent, still stored, or
+// really deleted.
 func acquit(blocks []block, suspects map[uint64]verdict) error {
 	return each(blocks, func(e entry) {
 		v := suspects[e.sequence]

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// This file prepares a downgrade to a release without side logs. Waiting events move to new logs: in the channel's own log, its other
-// subscriptions would get them twice.
+// This file prepares a downgrade to a release without side logs. Waiting events move to new logs. They cannot go back to the channel's own
+// log, because the channel's other subscriptions would then get them twice.
 
 // Rollback configures a downgrade to a release before 0.1, which has no side logs. Waiting events are moved to ordinary logs:
 //
@@ -81,8 +81,8 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 // errOrphaned means that a side log's subscription no longer exists.
 var errOrphaned = errors.New("nobody waits for it")
 
-// rollBackLog empties one side log. For an ordered side log, the first pass rebuilds the key queues. Later passes move each event
-// that is first in its queue, and requeue the others.
+// rollBackLog empties one side log. An ordered side log takes several passes, because each key's events must leave in order. The first pass
+// only learns that order. Later passes move an event if it is next for its key, and otherwise append it to the side log again.
 func (eng *Engine) rollBackLog(ctx context.Context, name string, f Rollback) (n int, err error) {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	var l *keyQueues
@@ -158,8 +158,8 @@ func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, ui
 	sub := to.Subscriptions[0]
 	former := flow.Progress{Tried: flow.Tried{Tried: p.Tried.Tried}}
 	if p.Leg == flow.ToDeadLetter {
-		// This event was on its way to the dead letter sink. To make the older release send it there, record the original failure and mark
-		// all attempts as used up.
+		// This event has already failed, and is waiting for the dead letter sink. Store it with its original failure and no attempts left,
+		// so that the older release sends it straight to that sink.
 		_, last := egress.FailureOf(e)
 		former.Tried.Tried = egress.Tried{Attempts: sub.Policy.Retry + 1, Last: last, NotBefore: time.Now()}
 	}

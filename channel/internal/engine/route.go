@@ -35,8 +35,8 @@ type Position struct {
 	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
 	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown means that this process does not have the step's real input, because the input never left a pod or its data was not
-	// kept. Event is then a placeholder, and must not be stored.
+	// inputUnknown means that Event is only a placeholder, and must not be stored. This process lacks the step's real input: either the
+	// previous step passed it on inside a shared pod, or its data was not kept.
 	inputUnknown bool
 }
 
@@ -55,7 +55,8 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		// If the step was removed during its final attempt, fail the event now. Only our old table still has the step's name and sink.
+		// The last attempt failed, and the step was removed during the call. Dead-letter the event now, while this task still holds the old
+		// table: the new table lacks the step's name and dead letter sink.
 		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) {
 			return t.route(s, at.BeforeAttempt(s))
 		}
@@ -116,7 +117,8 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	return action{}
 }
 
-// arrive copies the event's new position and retry state from o into the task. It returns s and o, adjusted for flow edits.
+// arrive updates the task with the step, event and retry state that o reports, if any. If o is the result of an earlier call, the flow may
+// have been edited since, so arrive returns the step and outcome that apply now.
 func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	at := &t.at
 	if o.Position.Event != nil {
@@ -134,7 +136,7 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return s, o
 }
 
-// begin resets the task to the start of its chain, and restores any progress saved in the record.
+// begin starts or restarts the task from the event in its record. It restores any progress saved there, such as earlier attempts.
 func (t *task) begin() {
 	in, at := &t.in, &t.at
 	in.checkpoint = checkpoint{}
@@ -167,8 +169,8 @@ func (t *task) begin() {
 // followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	// Load the flow's old versions, best effort. If the outcome is an answer, routing that answer tries again. If it is a failure, the
-	// versions are not worth waiting for.
+	// Try to load the flow's old versions, but go on if that fails. For an answer, the routing code loads them again later. For a failed
+	// call, they are not worth waiting for.
 	t.recallVersions(s, way)
 	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
 		return s, o // change nothing here, because afterAnswer reroutes this answer
@@ -236,7 +238,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	return t.handOn(s, answer)
 }
 
-// seekRoute routes the answer of s after a flow edit, using the event's flow version and the newest table.
+// seekRoute decides where the answer of s goes after a flow edit. It uses both the event's flow version and the newest table.
 func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	at := &t.at
 	t.noteVersion(s)
@@ -334,14 +336,14 @@ func (t *task) keepBranchNumber(s *flow.Step) {
 	}
 }
 
-// pause returns the next backoff of a wait that has no retry limit. The argument says whether the event stays in memory meanwhile.
+// pause returns a wait with exponential backoff, for work that is retried forever. Pass true to keep the event in memory meanwhile.
 func (at *LegState) pause(stays bool) action {
 	at.Pauses++
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns the delivery stage at which the event resumes after waiting in a side log. The stage "store for the step" (ToSpill)
-// becomes "call the step", because moving to the side log already stores the event.
+// legInSideLog returns what to do with the event after it has waited in a side log. If the task was about to store the event for its step
+// (ToSpill), the side log has done that job, so the step is called next.
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

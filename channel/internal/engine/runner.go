@@ -60,7 +60,7 @@ type runner struct {
 	// endSession are set by r.subscribe.
 	session    context.Context
 	endSession atomic.Pointer[context.CancelCauseFunc]
-	// queue is the context in which events wait for a slot at the step. It is cancelled along with r.work, or when the step is paused.
+	// queue is the context for waiting until the step can take another call. It is cancelled with r.work, or when the step is paused.
 	queue    context.Context
 	endQueue context.CancelCauseFunc
 
@@ -251,7 +251,7 @@ func (r *runner) receive() error {
 			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			// The record went to a task that is already running, with its own in-flight slot. Release the slot taken here.
+			// A running task has taken this record. That task already counts as in flight, so release the slot that we reserved.
 			<-r.slots
 			continue
 		}
@@ -279,9 +279,9 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 // sharePause is the poll interval of a subscription that has used up its share of the memory budget.
 const sharePause = 10 * time.Millisecond
 
-// charge acquires n bytes of the memory budget. To keep one hanging step from starving the others, a subscription waits while it uses more
-// memory than is still free. An ordered side log may overdraw by one record. That avoids a deadlock when all memory is held by events that
-// wait for that record.
+// charge acquires n bytes of the memory budget. A subscription that already uses more memory than is still free must wait, so that one
+// hanging step cannot starve the others. An ordered side log may always have one record in flight, even over budget. Otherwise later events
+// with that record's key could take all the memory, and wait for the record forever.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {

@@ -35,8 +35,8 @@ type Status struct {
 	// timeout. Both times are zero if there is none.
 	Attempts     int64
 	Since, Until time.Time
-	// Passed counts the events that are stored in this step's log but have moved on, in memory, to a later step. Arrived counts those that
-	// have come here in that way. See Status.Here.
+	// An event can move on to later steps in memory while its record stays in an earlier step's log. Passed counts the events in this
+	// step's log that are now at a later step. Arrived counts the events at this step whose records are in an earlier log. See Status.Here.
 	Passed, Arrived int64
 	// Unknown is the error from querying the backend for the backlog, or nil.
 	Unknown error

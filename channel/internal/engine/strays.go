@@ -13,22 +13,22 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A stray is an event of an ordered Sequence that was stored before an edit, and may have to move to another step's log. The
-// older events of a key are further along, in the logs of later steps. Three rules keep each key in order:
+// When an ordered Sequence is edited, a stored event may be in the wrong step's log, and have to move. We call such an event a stray.
+// Moving strays must not reorder a key's events, of which the oldest are in the logs of the latest steps. Three rules ensure that:
 //
-//   - An event waits while a later log has a stray of its key. So the oldest events move first, and logs cannot deadlock.
-//   - A stray moves to the end of its step's log. In the first log, it goes ahead of the events that are new to the flow.
-//   - A new event waits for the strays in the first log too. It also waits for events that still follow an old flow version,
+//   - An event waits while a later step's log has a stray with the same key. So the oldest events move first, and logs cannot deadlock.
+//   - A stray is appended to the log of its new step. If that is the first step, the stray is delivered before newly posted events.
+//   - A newly posted event also waits for the strays in the first log, and for events that still follow an old flow version,
 //     whose steps may be in a different order.
 //
-// Each log may have a different leader, so a leader finds strays by reading the logs. It reads them once after startup or an
-// edit, and repeatedly while events wait for strays.
+// Each log may be consumed by a different process, so a process has to read the other logs to find strays. It reads them once after startup
+// or an edit, and repeatedly while events wait for strays.
 
 // aheadHeader marks a record that was moved back to its Sequence's first log because the flow was edited.
 const aheadHeader = "sidestep-ahead"
 
-// After a flow edit, an event pauses while older events with its key are moved. Those events can get ahead of it only if it waits in the
-// side log. Pauses up to ShortWait are spent in memory, so the minimum is longer than that.
+// These bound how long an event pauses after a flow edit, to let older events with its key go first. That works only if the event waits in
+// the side log. So the minimum exceeds ShortWait: shorter pauses may be spent in memory.
 const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
@@ -65,8 +65,8 @@ func inOrderedSequence(s *flow.Step) bool {
 	return s.Channel.Ordered && s.Part.Flow != "" && !s.Part.Parallel
 }
 
-// awaitStrays preserves a key's order: the event waits while a flow edit may still move older events with its key (strays). Undecided
-// means no wait.
+// awaitStrays keeps a key's events in order after a flow edit. Older events with the same key may still have to move to another step's log,
+// and this event must wait until they have. The result is Undecided if it need not wait.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
 	o := t.r.order
 	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
@@ -96,8 +96,8 @@ func (t *task) awaitStrays(s *flow.Step) Outcome {
 	return Outcome{}
 }
 
-// findStrays searches the logs of the steps after s for events that were stored before a flow edit. It returns the hashes of their keys,
-// as in strays.keys, or nil if a log cannot be read.
+// findStrays searches the logs of the steps after s for events that were stored before a flow edit, and may have to move. It returns the
+// new value for strays.keys, which says what keys must wait for them. It returns nil if a log cannot be read.
 func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	v, first, keys := t.r.eng.Tables.Current(), s.Part.Number == 0, map[uint32]bool{}
 	var steps []*flow.Step
@@ -134,8 +134,8 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
-// noteStray preserves a key's order across a flow edit. If this task may have stored its event under the old flow version, the key's next
-// event could overtake it. So the next event is made to search the logs for such strays first.
+// noteStray keeps a key's events in order when the flow is edited during a task. The task may have stored its event where the old flow sent
+// it, and the key's next event could overtake it there. So noteStray marks the key, which makes the next event check the logs first.
 func (t *task) noteStray(ending flow.Ending) {
 	if t.view == nil {
 		return

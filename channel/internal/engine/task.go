@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// task processes one record, from receipt to ack. A single goroutine owns it, and advances it leg by leg:
+// task processes one record, from receipt to ack, on a single goroutine. It goes through these stages, which we call legs:
 //
 //	         +--- retry ---+
 //	         v             |
@@ -26,7 +26,7 @@ import (
 //
 // For a long wait, the task stores its event in a side log and ends. A new task continues from there.
 //
-// A task holds the current View for one attempt only, so that it sees table changes while it retries a step or a sink.
+// A task pins the table (flow.View) for one attempt only, so that each retry of a step or a sink sees the latest configuration.
 //
 // Each leg returns an Outcome, from which route.go chooses the next leg. The work is split among these components. They only read
 // the LegState, and each uses only the components below it:
@@ -79,7 +79,8 @@ type chainState struct {
 	ranFirst  [8]string    // the initial backing array of Ran, to avoid an allocation
 	returned  *Reservation // deduplicates the return from a flow in another namespace; usually nil
 	mayRepeat bool         // some step may have run more than once
-	// stepwise makes the task call each step separately, without pods or streaming, for example in a replay or after losing a pod.
+	// stepwise makes the task call each step separately: no step passes its answer to the next inside a pod or as a stream. It is set for a
+	// replay, for example, or after a pod was lost.
 	stepwise bool
 }
 
@@ -119,7 +120,7 @@ func (t *task) run() {
 	}
 }
 
-// finishCaller stores the caller's answer, if any, and then wakes the caller if it is a workflow run.
+// finishCaller stores the flow's answer, if a sender is waiting for it. If that sender is a workflow run, it also wakes the run.
 func (t *task) finishCaller(ending flow.Ending) flow.Ending {
 	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
 		ending = t.retryWrite(ending, t.caller.storeForRun)
@@ -207,7 +208,7 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 	}
 	switch ending {
 	case flow.DeadLettered, flow.Kept, flow.Dropped:
-		// Take the failed step's channel and subscription from the last call or write that the task reported.
+		// t.hops.hop is the task's last reported call or write, so it names the step at which the event failed.
 		end.Cause, end.Channel, end.Subscription = letters.CauseOf(&t.at.failed.Result), t.hops.hop.Channel, t.hops.hop.Subscription
 		end.Event = t.at.Event
 	}
@@ -284,7 +285,8 @@ func (t *task) hold() (s *flow.Step) {
 	return s
 }
 
-// next returns the step at which the task continues. If s was removed during its call, s is returned so that its answer is forwarded.
+// next returns the step at which the task continues. An edit may have removed s during its call. Its answer must still be forwarded, so
+// next then returns s itself.
 func (t *task) next(s *flow.Step) *flow.Step {
 	if n := t.view.Step(t.at.uid); n != nil || t.at.uid != s.UID || t.at.Leg == flow.ToStep {
 		return n

@@ -13,9 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Task gives a subsystem access to a task's state. Operations are split among TaskBudget, TaskWriter and TaskReporter, so that a
-// function receives only the operations that it needs. Each view is a single pointer, so converting it to an interface does not
-// allocate. A subsystem cannot choose the next leg: it returns an Outcome.
+// Task gives a subsystem access to a task's state. Operations are split among TaskBudget, TaskWriter and TaskReporter, so that a function
+// receives only the operations that it needs. Each of these types is a single pointer, so converting it to an interface does not allocate.
+// A subsystem does not choose what the task does next: it returns an Outcome, and the engine decides.
 type Task struct{ t *task }
 
 // Context returns a context that is cancelled when the task must abort. Any goroutine may call it.
@@ -48,13 +48,13 @@ type Chain struct {
 // Chain returns the task's Chain, for the subsystem to keep up to date.
 func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 
-// BeforeAttempt returns Undecided if the step should be called now: see retry.go.
+// BeforeAttempt checks the event's retry state before a call to s. It returns Undecided if the call should be made now: see retry.go.
 func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
 
 // TaskBudget charges memory to a task.
 type TaskBudget Task
 
-// Budget returns the view that charges memory to the task.
+// Budget returns the task's methods for reserving memory.
 func (t Task) Budget() TaskBudget { return TaskBudget(t) }
 
 // Workspace is state that a step implementation keeps in memory across a task's short waits.
@@ -71,7 +71,7 @@ func (t TaskBudget) Holder(s *flow.Step) *MemoryHolder {
 	return &MemoryHolder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
 }
 
-// Grow waits for n more bytes of the budget. The caller then passes them to Charge.
+// Grow blocks until it has reserved n more bytes of the memory budget. Call Charge afterwards, so that they are freed when the task ends.
 func (t TaskBudget) Grow(n int64) error {
 	return t.t.r.eng.Budget.Grow(t.t.r.session, t.t.in.charged+t.t.sender.replies.Held(), n)
 }
@@ -85,20 +85,21 @@ func (t TaskBudget) Charge(n int64) {
 // TaskWriter makes a task's work durable.
 type TaskWriter Task
 
-// Writer returns the view that stores the task's work.
+// Writer returns the task's methods for storing its work.
 func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 
 // AwaitRecord blocks until the task's record is stored, since delivery can start before that write finishes. On false, the task must end
 // without an ack (flow.GivenBack).
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint names the event's current state, and arranges for mark to run once that state or a later one is stored. The task retries mark
-// until it succeeds, and only then acks. Reverting to an earlier state or setting another checkpoint cancels mark.
+// Checkpoint registers a callback, mark, for cleanup that is safe only once the event's current state (or a later state) is stored. The
+// name identifies that state. The task retries the callback until it succeeds, and only then acks. The callback is dropped if the task goes
+// back to an earlier state, or if Checkpoint is called again.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
 
-// Intent returns a new Intent for the call with the given Idempotency-Key. number is the count of earlier attempts.
+// Intent returns a guard against sending an attempt twice. Pass the call's Idempotency-Key and the number of earlier attempts.
 func (t TaskWriter) Intent(s *flow.Step, key string, number int) *Intent {
 	return t.t.sender.newIntent(s, key, number)
 }
@@ -129,8 +130,8 @@ func (t TaskWriter) StoreReply(s *flow.Step, e, answer *event.Event) error {
 	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})
 }
 
-// Emit stores e for the matching Triggers of b. The given key must be unique among the events that the task emits, and the given
-// name becomes Hop.Task. On error, the Outcome is either Failed or a wait.
+// Emit publishes e to the matching Triggers of Broker b. Each event that a task emits needs a different key. The name is reported to the
+// Observer as Hop.Task. After an error, the Outcome says whether to fail or to wait and retry.
 func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
 	t.t.in.effect, t.t.hops.emitting = key, name
 	wanted, err := t.t.out.publishToTriggers(s, flow.ToReply, b, e)
@@ -143,7 +144,7 @@ func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name
 // TaskReporter reports a task's work to the Observer and to history.
 type TaskReporter Task
 
-// Reporter returns the view that reports the task's work.
+// Reporter returns the task's methods for reporting its work to the Observer and to history.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
 // Hop returns a report of an attempt to send e to dest, for the subsystem to fill in. The task's next attempt overwrites the report.
@@ -183,7 +184,7 @@ func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int)
 // Attempt is an in-flight call made by a subsystem. A task may have several at once, each on its own goroutine.
 type Attempt interface {
 	Hop() *flow.Hop
-	// Called returns the variable in which to store the send time, if Send is not used: see egress.Request.Called.
+	// Called is for subsystems that make the call without Send. They store the send time in the result: see egress.Request.Called.
 	Called() *atomic.Int64
 	// Send sends req in the same way as an ordinary step's request. link may be nil.
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result

@@ -9,11 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A step can turn a small event into a large answer, and so get around the payload quota that ingress checks. Refusing the answer would
-// repeat or lose the call. So we throttle "producers", the steps that recently gave such answers: their events wait, and ingress refuses
-// new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
+// Ingress checks the payload quota, but a step can get around it by turning a small event into a large answer. We cannot simply refuse the
+// answer: the call would be repeated or its result lost. Instead we throttle "producers", the steps that recently gave such answers. Their
+// events wait, and ingress refuses new ones. Only as a last resort does claimcheck refuse answers beyond the namespace's share of the
+// store.
 const (
-	// throttleQuotas is the multiple of its payload quota at which a namespace is throttled.
+	// Throttling starts when a namespace uses throttleQuotas times its payload quota.
 	throttleQuotas = 2
 	// quotaTimeout limits how long an accepted event is throttled. Without it the event might wait forever, because the payloads
 	// that fill the quota may belong to runs and joins that are waiting for this very event.
@@ -33,7 +34,7 @@ func (eng *Engine) NoteProducer(uid string) {
 	}
 }
 
-// CapacityForAnswers returns an error if the given step produces large answers and c's namespace is far over its payload quota.
+// CapacityForAnswers returns an error if step uid must be throttled: it gives large answers, and c's namespace is far over its quota.
 func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	if noted, known := eng.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
 		return nil
@@ -45,7 +46,7 @@ func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	return nil
 }
 
-// MayWaitForQuota reports whether the event has been due for less than quotaTimeout.
+// MayWaitForQuota reports whether the event may still be delayed for the payload quota. That ends quotaTimeout after it became due.
 func (in Input) MayWaitForQuota() bool {
 	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaTimeout
 }
@@ -60,7 +61,7 @@ func (t *task) isThrottled(s *flow.Step) bool {
 	return true
 }
 
-// mayHoldPayloads reports whether the event's run may already own payloads. Throttling such a run would keep it from freeing them.
+// mayHoldPayloads reports whether the event's run may already have data in the payload store. Throttling it would delay freeing that data.
 func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	e, in := t.at.Event, t.in.view()
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {

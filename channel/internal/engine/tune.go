@@ -19,8 +19,8 @@ type Tuning struct {
 	ByteBudget int64
 	// DiskBudget limits the bytes in the SpoolDir of Config.Claims. The default is 4 GiB. A negative value disables spooling.
 	DiskBudget int64
-	// CheckpointAfter limits the work that a crash can repeat: once a chain has run this long, its event is stored before the
-	// next step. The default is 1 s. If negative, the event is stored before every step.
+	// CheckpointAfter limits the work that a crash can repeat. Once an event has passed from step to step in memory for this long, it is
+	// stored before the next step. The default is 1 s. If negative, the event is stored before every step.
 	CheckpointAfter time.Duration
 	// Threshold is the size in bytes above which event data goes to Config.Claims instead of the record (default 256 KiB).
 	// MaxEventBytes is the largest data accepted (default 5 GiB). LinkTTL is how long a payload URL is valid (default 1 hour).
@@ -41,7 +41,7 @@ type Tuning struct {
 	NoWake bool
 }
 
-// Tune changes the settings at run time. They apply to new events and to the next step of each chain. On error, nothing changes.
+// Tune changes the settings at run time. Events in flight use the new settings from their next step on. On error, nothing changes.
 func (eng *Engine) Tune(t Tuning) error {
 	if eng.Claims != nil {
 		if err := Fits(cmp.Or(t.Threshold, payload.DefaultThreshold), eng.maxRecordBytes); err != nil {

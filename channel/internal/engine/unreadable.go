@@ -35,8 +35,8 @@ func wrapUnreadable(rec *backend.Delivery, log string, why error) *event.Event {
 	}
 }
 
-// isUnreadable reports whether e wraps a record that is not a CloudEvent. It is false once e is a dead letter, because otherwise a flow
-// that serves as the dead letter sink would refuse e too.
+// isUnreadable reports whether e wraps a record that is not a CloudEvent, so that steps must refuse it. Once e is a dead letter the result
+// is false: the dead letter sink may itself be a flow, whose steps must accept e.
 func isUnreadable(e *event.Event) bool {
 	return e.Type == unreadableType && e.Get("knativeerrorcode") == ""
 }

@@ -20,11 +20,11 @@ import (
 //	 ^                            '------- in memory -------> await --+-- over ---> leg
 //	 |                                                                '-- fetching has ended ---> leave
 //
-// A task that waits for a step's rate limiter holds no View, so it sees changes to the rate.
+// While a task waits for a step's rate limiter, it does not pin the table (flow.View). So it notices if the rate is edited.
 const (
-	// ShortWait is the longest wait in memory.
+	// ShortWait is the longest that an event normally waits in memory. For a longer wait, it moves to a side log.
 	ShortWait = time.Second
-	// At most 1/waitShare of the window may wait in memory.
+	// Short waits in memory may take up at most 1/waitShare of a subscription's in-flight slots.
 	waitShare = 8
 	// sideLogRetryInterval is the longest pause before a task retries a failed write, such as to a side log.
 	sideLogRetryInterval = 10 * time.Second
@@ -68,15 +68,15 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 	return a
 }
 
-// beginsSleep reports whether a workflow run is starting a sleep that is too long to spend in memory. A long sleep can be split into
-// pauses of which the first is short, so the test uses the final due time.
+// beginsSleep reports whether a workflow run is starting a sleep that is too long to spend in memory. It looks at when the whole sleep
+// ends, because a long sleep may be split into several pauses, and the first may be short.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether the event has an ordering key while over half of the in-flight slots are in use. Such an event must not wait
-// in memory, because later events with its key could fill the remaining slots.
+// holdsUp reports whether waiting in memory could stall the subscription. Later events with the same ordering key would queue behind this
+// event, each taking an in-flight slot. That becomes a risk once over half of the slots are in use.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }
@@ -186,8 +186,8 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that was waiting when its runner stopped fetching. Normally the record is left unacked, and delivery starts over. For
-// a step that is paused or must not run twice, the attempts so far and any answer are saved in a side log instead.
+// leave ends a task that was waiting when its runner stopped fetching. Normally the record stays unacked, and delivery later starts from
+// scratch. But if the step is paused or must not run twice, leave saves the attempts so far, and any answer, in a side log.
 func (t *task) leave(a action) flow.Ending {
 	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.Tried.None() {

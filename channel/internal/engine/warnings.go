@@ -119,7 +119,7 @@ func (w *Warner) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Eve
 	w.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
 }
 
-// trapsOfAnswer warns if an answer suggests a misconfigured flow. It covers steps that have no URL or that answer by callback.
+// trapsOfAnswer warns if an answer suggests a misconfigured flow. It is called for steps that call no URL, or that answer by callback.
 func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	switch {
 	case answer == nil:

@@ -1,6 +1,6 @@
 // Package limits enforces per-key rate and concurrency limits on calls. Each key of a limit has a queue:
 //
-//	call --Try--+-- the key has room, and nobody waits --> Permit --> its exact turn, a slot at the server --> sent
+//	call --Try--+-- under the limit, and none queued ----> Permit --> waits for its send time and a concurrency slot --> sent
 //	            '-- else it waits in the queue ---Grant-----^
 //
 // A queue holds only references. The waiting event or run is stored in its step's journal (waits/limited.go), or stays in memory
@@ -12,6 +12,6 @@
 //	permit.go   tracks one call, from its grant to its answer
 //	holder.go   lets calls wait in memory
 //
-// All counting is local to one process. Only the leader of a step's journal makes its limited calls, and on Kubernetes all steps
-// that share a limit are assigned to one dispatcher (kube/watch/limits.go). Each limit has a timer, but no goroutine.
+// Calls are counted in memory, so one process must make all calls under a limit. Each limited step elects a leader for that, and on
+// Kubernetes all steps that share a limit are assigned to one dispatcher (kube/watch/limits.go). Each limit has a timer, but no goroutine.
 package limits

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// A call may get its permit a little before the rate limit allows sending it. These constants cap how early that may be, and how many
-	// such calls a key may have.
+	// Permits are granted early, to leave time for loading the waiting event. A permit comes at most "ahead" before its call may be sent. A
+	// key may have at most maxUnsent calls that have a permit but are not sent yet.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be sent while the next call stays on schedule. That shortens the gap between the two calls. To stay
-	// within the server's rate limit, keep catchUp below the slack that margin adds (40 ms per second).
+	// If a call is sent late by up to catchUp, the next call keeps its planned time, so the two are closer together than usual. Keep
+	// catchUp below the 40 ms per second that margin leaves spare, or the calls could exceed the server's rate limit.
 	catchUp = 15 * time.Millisecond
 	// maxOvertaken is how many queued calls a newly added call may overtake. Calls are stored concurrently and so can arrive out of order;
 	// overtaking keeps the queue sorted by age.
@@ -53,8 +53,8 @@ type key struct {
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	inherited       moment // when the key was taken over from another process, or 0: see Limiter.Enqueue
 	permits, unsent int32
-	// gate gives all keys a fair share of the server's concurrency slots. A call holds this lock while it waits to be sent, so each key
-	// has only one call competing for a slot.
+	// gate is a lock that a call holds while it waits for one of the server's concurrency slots. So only one call per key competes for a
+	// slot, and a busy key cannot crowd out the others.
 	gate chan struct{}
 
 	due  moment
@@ -161,8 +161,8 @@ func (l *limit) next(k *key) moment {
 // the number of records that may be in flight (Limiter.window).
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when k may get its next permit. It returns false if one of k's calls must first be sent or answered. To keep slow keys
-// from starving new ones, a key gets no more permits once it holds as many as are still free.
+// opens returns when k may get its next permit. It returns false if k has too many calls that are unsent or unanswered. All keys share one
+// pool of permits. So that a slow key cannot take them all, k gets no more once it holds as many as remain in the pool.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()

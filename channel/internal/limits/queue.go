@@ -44,7 +44,7 @@ type Name struct {
 type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
-	// Caller is the namespace that is charged for a new key's memory. Several namespaces may call one Service.
+	// Caller is the calling namespace; several may call one Service. A new key counts against this namespace's share of the Limiter's keys.
 	Caller string `json:"-"`
 	// Rule is a copy of the limit's settings. It applies if the limit is no longer configured, as when a run follows an older workflow
 	// definition.

@@ -61,8 +61,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall loads the earlier versions of step s's flow from the store into v. It normally reads the store only once per View. It reads again
-// if v lacks any of the versions in "named", which an event needs. On error, v is unchanged.
+// Recall loads the earlier versions of step s's flow from the store into v. Pass the versions that the event needs as "named". The store is
+// read only once per View, unless one of those versions is missing. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {

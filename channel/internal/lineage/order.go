@@ -18,19 +18,19 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// This file lets processes agree on which version of a flow is newer. Versions have no numbers, and each process may load an edited file
-// at a different time. So a process stores a timestamp for a version before any event can use it. A revert gives the old version a fresh
-// timestamp. A restart does not, because the process's files may be outdated.
+// This file lets processes agree on which version of a flow is newer. Versions have no numbers, and each process may load an edited file at
+// a different time. So a process stores a timestamp for a version before any event can use it. Reverting an edit gives the old version a
+// new timestamp. Restarting a process renews no timestamp, because the process may have started from outdated files.
 
 const (
 	maxNoted           = 64 // the maximum number of versions recorded per flow
 	maxConcurrentNotes = 32
-	// reportedFor is how long this process reports a flow as outdated after seeing an event of a newer version. It exceeds that event's
-	// retry interval, so the report stays on while the event waits.
+	// An event from a newer flow version shows that this process's flow is outdated. reportedFor is how long the process then reports that.
+	// It is longer than the event's retry interval, so that the report does not flap.
 	reportedFor = time.Minute
 )
 
-// Order determines whether an event's flow version is newer than this process's. It is inactive until Edit is called.
+// Order detects events that come from a newer version of their flow than this process has. It is inactive until Edit is called.
 type Order struct {
 	notes atomic.Pointer[claimcheck.Checkroom]
 	flows sync.Map // flowKey to *orderedFlow
@@ -72,8 +72,8 @@ type orderedFlow struct {
 	err   error     // the error of the last read
 }
 
-// edit is a change to a flow: the versions that this process went through, ending with the current one. A process that starts
-// with an unchanged flow records an edit with only the current version.
+// edit records that this process changed a flow. It lists the flow's versions in order, ending with the current version. Loading an
+// unchanged flow at startup also counts as an edit, with just one version.
 type edit struct {
 	versions []flow.Steps
 	at       time.Time
@@ -235,8 +235,8 @@ func (a appliedAt) add(e edit) {
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		// This is the version that the process started with, recorded late because the store was unreachable. Backdate it to the process's
-		// start, so that edits made elsewhere in the meantime still count as newer.
+		// The process started with this version a while ago, but could not reach the store. Use the start time as the timestamp, so that
+		// edits that other processes made since then still count as newer.
 		a[own] = e.at.UnixNano()
 		return
 	}
@@ -245,8 +245,8 @@ func (a appliedAt) add(e edit) {
 
 // Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Steps is the flow version under which the event was stored. Follows is the version by which the event is routed, which can differ
-	// after an edit.
+	// Steps is the version that the flow had when the event was stored. Follows is the version that decides which steps the event visits.
+	// The two can differ after an edit.
 	Steps, Follows flow.Steps
 	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got
 	// the event.
@@ -294,13 +294,13 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case e.Stored.UnixNano() >= since:
 		return true // the event was stored after we applied our version, so assume that its unknown version is newer
 	}
-	// The event was stored before we applied our version, so the event's version is older. Pin that by giving it the lowest timestamp. The
-	// event may be stored again later, and its version must not look newer then.
+	// The event was stored before we applied our version, so its version is older. Remember that, by giving its version the lowest
+	// timestamp. Otherwise the check above would call the version newer as soon as the event is stored again.
 	f.times[e.Steps] = 1
 	return false
 }
 
-// Release makes this process's version of step s's flow the newest, so that stored events stop waiting for a newer version.
+// Release unblocks the events that wait for a newer version of step s's flow, by declaring this process's version the newest.
 func (o *Order) Release(ctx context.Context, v *flow.View, s *flow.Step) error {
 	f := o.flow(keyOf(s.Subscription))
 	return f.inTurn(ctx, func() error {

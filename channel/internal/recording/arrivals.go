@@ -88,8 +88,8 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// The "accepted" entry is normally buffered, and dropped if the run soon writes another entry. Write it now if the buffer is full, or
-	// if dropping it would lose a fact: the run's branches, the run's end, or the event that a step sent to a Broker.
+	// The "accepted" entry is normally buffered, and dropped if the run soon writes another entry. Write it now if the buffer is full. Also
+	// write it if no other entry would show that the run has several branches, has already ended, or was sent to a Broker by a step.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 		p.releaseInput(true)

@@ -125,7 +125,7 @@ func (o *outbox) write(ctx context.Context, b *bundle) error {
 	return err
 }
 
-// release unblocks the tasks that wait for b. If the last write failed, it also unblocks the tasks of all queued bundles.
+// release unblocks the tasks that wait for b to be written. After a failed write, it also unblocks those that wait for later writes.
 func (o *outbox) release(b *bundle) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -122,10 +122,10 @@ func newFlow(name flowName, steps []*flow.Step) *recordedFlow {
 	return f
 }
 
-// leaving is the rank of steps that are being removed. It sorts last.
+// leaving is the sort key of steps that are being removed. They come last.
 const leaving = 2
 
-// rank returns the sort key of a step: a flow's entry steps come first, and steps that are being removed come last.
+// rank returns the sort key of a step. Steps at which events enter a flow come first, and steps that are being removed come last.
 func rank(s *flow.Step) int {
 	switch {
 	case s.Channel.Closed || s.Removed() || s.Identity() == "": // an empty identity means that the step is removed and kept only for its events
@@ -160,8 +160,8 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName uniquely identifies a run of a flow. One incoming event (entry) can pass through a flow several times, and scope tells those
-// passes apart. At a Broker they all count as one run, so scope is empty.
+// runName uniquely identifies a run of a flow. The entry is our ID for the accepted event. That event can pass through the same flow
+// several times, and each pass has a different scope. All passes through a Broker count as one run, with an empty scope.
 type runName struct {
 	flowName
 	entry, scope string

@@ -14,7 +14,7 @@ import (
 // not started when its "accepted" history entry is written, we compute them here, from a copy of the input. Doing that up front would
 // delay the sender, and decode every input twice.
 
-// Labeller computes the labels of the run that e will start at the workflow s. CanLabel is cheap.
+// Labeller computes the labels of the run that e will start at the workflow s. CanLabel is a cheap check of whether to call Label.
 type Labeller interface {
 	CanLabel(s *flow.Step, e *event.Event) bool
 	Label(ctx context.Context, s *flow.Step, e *event.Event, set func(name, value string))
@@ -37,8 +37,8 @@ func (p *Page) keepInput(e *event.Event) {
 	}
 }
 
-// releaseInput frees the copy of the workflow's input, and must be called once. If passed true, it first computes and records the run's
-// labels from that copy, in the background.
+// releaseInput frees the copy of the workflow's input that keepInput made. Call it exactly once. If label is true, a goroutine first
+// computes the run's labels from the copy, and records them.
 func (p *Page) releaseInput(label bool) {
 	r, f, e := p.recorder, p.flow, p.input
 	if e == nil {

@@ -46,7 +46,8 @@ func (p *Page) emitEnded() {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
 		p.emit("completed", data)
-	// Emit "cancelled" only for the operator's cancel command (p.task is nil), so that it is emitted once per run.
+	// Both the cancel command and the run's tasks see a cancellation. Only the command (p.task is nil) emits the event, to avoid
+	// duplicates.
 	case e.Status == history.Cancelled && p.task == nil:
 		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:

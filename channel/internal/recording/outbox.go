@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// MaxBacklog limits the bytes of history entries buffered in the backend, and separately those of lifecycle events. Neither may take
-	// more than 1/storeShare of the backend's storage. Namespaces that use little may still write when the limit is reached: see
-	// budget.Usage.
+	// MaxBacklog limits the bytes of history entries buffered in the backend. Lifecycle events have a separate limit of the same size. On a
+	// small backend, each limit shrinks to 1/storeShare of the storage. Namespaces that use little may still write when the limit is
+	// reached: see budget.Usage.
 	MaxBacklog = 256 << 20
 	storeShare = 8
 	// guaranteedBytes is how much each outbox may hold even when its namespace is over the limit. One workflow's unavailable sink can use
@@ -221,7 +221,8 @@ func (o *outbox) read(ctx context.Context) {
 	o.resize(0, 0)
 	o.mu.Unlock()
 	if left > 0 && !o.stuckSince.IsZero() {
-		// The outbox was deleted before the database took its entries. Report the loss, at least one entry per record.
+		// The outbox was deleted before its entries reached the database. We know only the record count, so report one lost entry per
+		// record.
 		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved)
 	}
 	o.recorder.mu.Lock()

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// These rank a run's history entries (history.Entry.Seq), and the highest entry decides the run's status. Waits rank lowest, then dead
-// letters and redrives (see seqOfDeath), then final statuses. We cannot just take the latest entry: processes write out of order, and old
-// entries are written again after a crash.
+// A run's status comes from its history entry with the highest Seq, and these are values for Seq. Waits are lowest, then dead letters and
+// redrives (see seqOfDeath), then final statuses. We cannot just take the latest entry: processes write out of order, and old entries are
+// written again after a crash.
 const (
 	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
@@ -27,8 +27,8 @@ const (
 	seqEnded
 )
 
-// seqOfDeath returns the sequence number for the history entry of a run that was dead-lettered at the given time. The number is even,
-// so that a redrive can use the next number.
+// seqOfDeath returns the history.Entry.Seq for a run that was dead-lettered at the given time. It leaves the odd numbers free, so that the
+// entry for a redrive can add 1 and override the dead letter's status.
 func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 
 // WorkflowFaulted is the event type that a workflow answers with when it raises an error.
@@ -60,8 +60,8 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// An entry's ID is normally a hash of its steps. If activation is set, the ID is built from activation and part (the entry's number)
-	// instead. See replay.go.
+	// A workflow that is replayed after a crash must give its history entries the same IDs again (see replay.go). So if activation is set,
+	// an entry's ID comes from that name and the entry's number (part), instead of from a hash of its steps.
 	activation string
 	part       int
 	taped      []byte
@@ -163,14 +163,14 @@ func (p *Page) Wait(task, what string, until time.Time) {
 	p.Add("", history.Step{Kind: history.Wait, Task: task, At: p.now(), For: what, Until: until})
 }
 
-// SetFiles records the files that a workflow run holds at the end of the activation.
+// SetFiles records the files that a workflow run has when it starts to wait or ends.
 func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 
 // Raised records the task whose error ended the workflow run.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns the time to record as the start of a wait: the end of the last step. The wall clock could be too late, because the run may
-// resume before its wait is recorded.
+// now returns the time to record as the start of a wait: the end of the last step. It avoids time.Now, because the run may already have
+// resumed when its wait is recorded.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -286,8 +286,8 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	// The result must be the same after a crash, when a different record may wake the run. So identify a resumed run by the wait that just
-	// ended.
+	// This run has just resumed. Identify the task by the wait that ended, not by its record. After a crash, a different record may wake
+	// the run, and the result must still be the same.
 	case p.task.Input().Lease != nil:
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}

@@ -64,8 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// A removed flow's events may still sit in a closed channel, and its runs must then not be marked as dropped. Any closed
-			// channel in the namespace counts, because on Kubernetes it no longer names its flow, unless that flow is a workflow.
+			// Do not mark runs as dropped while a closed channel may still keep their events. On Kubernetes, a closed channel names its
+			// flow only if that is a workflow. So for other flows, assume that any closed channel in the namespace may have the events.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

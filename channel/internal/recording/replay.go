@@ -10,16 +10,16 @@ import (
 // After a crash, a workflow run is replayed from its call log, which records the calls that it made. That log also stores the
 // history steps, and the replay reuses the IDs of the history entries. So history shows each call once, with its original time.
 
-// Open starts recording an activation (a run's work between two waits). The argument is the name that the activation has in the
-// call log, or "" if there is no log.
+// Open starts recording the work that a workflow run does until its next wait. Pass the name of that work in the call log, from which the
+// run is replayed after a crash. Pass "" if there is no call log.
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
 	}
 }
 
-// MustFlush reports whether Flush must be called before the run is stored. Crash recovery can rebuild history only from the run's last
-// stored state onwards, so unflushed steps from before that would be lost.
+// MustFlush reports whether Flush must be called before the run's state is stored. After a crash, the run is replayed from that state.
+// Earlier steps are not replayed, so they would be missing from history unless they were flushed.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.
@@ -51,7 +51,7 @@ func (p *Page) Retell(taped []byte) {
 	}
 }
 
-// Gave sets the output of the last step, if that step is a call without an output.
+// Gave adds the answer to the call that was just recorded. It does nothing if the last step is not a call, or already has an output.
 func (p *Page) Gave(answer *history.Data) {
 	if n := len(p.entry.Steps); n > 0 && p.entry.Steps[n-1].Kind == history.Call && p.entry.Steps[n-1].Output == nil {
 		p.entry.Steps[n-1].Output, p.dataBytes = answer, p.dataBytes+sizeOf(answer)

@@ -21,13 +21,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A single record cannot be deleted from a log. A cancellation is therefore stored separately (cancellations.go), and tasks check it:
+// A log cannot delete individual records. So Cancel stores a cancellation elsewhere (cancellations.go), which takes effect in three ways:
 //
-//	Cancel --+--> a task, before each leg and after each call --> its record is settled
+//	Cancel --+--> a task, before each stage and after a call ---> its record is acked
 //	         +--> the leader of a join -------------------------> the run's parts are withdrawn
 //	         '--> notes for the run's links and its caller -----> 410
 //
-// A cancelled run's waiting record stays in its log until it is due, unless it blocks other events with the same key.
+// If a cancelled run is waiting in a log, its record stays there until it is due. It goes sooner only if it blocks events with the same
+// key.
 
 // Errors of Cancel.
 var (
@@ -254,13 +255,13 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // wait without moving the record to a side log
 	}
-	// Never cancel a task that delivers a join's result. The result may combine several runs, so package waits checks each run.
+	// A joined event may combine several runs, of which only some are cancelled. So leave its task alone: package waits checks each run.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// This run is just starting to wait for a callback, and Cancel's search cannot see it in that state. Include the step and the event in
-	// the outcome, so that this task records the cancellation.
+	// The step has responded with 202, and the event is on its way to the join, to wait for the callback. Cancel's search misses events in
+	// that state. So return the step and the event too, which makes this task record the cancellation.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}

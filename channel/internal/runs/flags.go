@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Cancellations and migrations are in the payload store, which may be down at startup. So each namespace that has any is also flagged in
-// the backend, by an empty side log. The other namespaces need not wait for the store.
+// At startup, tasks must wait until cancellations and migrations are loaded from the payload store, which may be down. Namespaces that have
+// neither should not have to wait. So we flag the namespaces that do have some, by creating an empty side log in the backend.
 
 // cancelledFlag names the empty side logs that flag a namespace as having cancellations.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
@@ -58,9 +58,8 @@ func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	}
 }
 
-// keepFlags recreates missing flags. A flag is an empty log whose existence shows that a namespace has cancellations. It can be missing
-// because its step was deleted, or because an older release made the cancellation. If "lower" is set, flags that are no longer needed are
-// deleted too.
+// keepFlags makes sure that each namespace with cancellations or migrations is flagged by an empty side log. The log can be missing because
+// its step was deleted, or because an older release made the cancellation. Pass true to also delete flags that are not needed.
 func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range reg.known.byName() {
@@ -115,7 +114,8 @@ type listedFlags struct {
 	epoch uint64 // the configuration version at the time of listing; a newer version may add a backend, so the list is then read again
 }
 
-// mayBeCancelled reports whether a namespace that could cancel e is flagged as having cancellations. On error it returns true.
+// mayBeCancelled is used until the cancellations are loaded. It reports whether the namespace of s, or of a calling flow, is flagged as
+// having any. On error it returns true.
 func (reg *Registry) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	list, epoch := reg.flags.last.Load(), reg.Tables.Current().Epoch()
 	if list == nil || list.epoch != epoch || time.Since(list.at) > CancellationsPoll {

@@ -119,7 +119,7 @@ func (reg *Registry) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration)
 	return its
 }
 
-// renameTasks updates r.Tasks to the new task paths, if the run was migrated and has not woken since.
+// renameTasks applies a migration's task renames to r.Tasks. A run that was stored before the migration still has the old task paths.
 func (reg *Registry) renameTasks(r *StoredRun) {
 	for _, m := range reg.MigrationsOf(r.Step, r.Run) {
 		for i, task := range r.Tasks {

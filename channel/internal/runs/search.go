@@ -35,7 +35,8 @@ type RunChoice struct {
 	// counts as being at the step that called that flow.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
-	// ID and Source match the run's original event or the stored event. ID may also be a $workflow.id. Entry matches flow.Run.Entry.
+	// ID and Source match either the event that started the run or the event in the record. ID may also be a $workflow.id. Entry matches
+	// our internal ID of the run, flow.Run.Entry.
 	ID, Source, Entry string
 	Fits              func(*StoredRun) bool
 	// Limit is the maximum number of results, or 0 for no limit. After is the StoredRun.Cursor after which to resume.
@@ -43,8 +44,8 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
-	// Distinct omits records that would inflate a count of runs: outdated copies, and Broker events that no run listens for yet. A search
-	// by ID or Entry still finds the latter.
+	// Distinct is for counting runs. It omits a run's outdated records. It also omits Broker events that still wait for a run to listen,
+	// unless the search is by ID or Entry.
 	Distinct bool
 	// Cancelled selects only the records that cancelled runs have left in backlogs. Otherwise those records are omitted.
 	Cancelled bool
@@ -144,8 +145,8 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
-	// To save memory, cross off each run as it is found, and return false to discard its record. Records in a join (Key is set) must be
-	// kept: whether they are still waiting is known only once the whole journal has been read.
+	// To save memory, cross off each run as it is found, and return false to discard its record. That does not work for a record in a join
+	// (Key is set), because a later journal record may show that its wait has ended. Keep such records until the search is done.
 	fits := func(r *StoredRun) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -186,7 +187,7 @@ type runSearch struct {
 	RunChoice
 	logs      map[string]*runLog // keyed by runLog.key
 	storeDown atomic.Bool        // set after a payload store error, so that isRepeat stops querying the store
-	// inner holds the UIDs of the steps of nested flows. A run at such a step matches only if a selected step called the flow.
+	// inner holds the step UIDs of nested flows. A run at one of them matches only if it was called from a step that the search selects.
 	inner map[string]bool
 	view  *flow.View
 }
@@ -333,7 +334,7 @@ func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ 
 	return all, nil
 }
 
-// isRepeat reports whether rec is a duplicate that will be acked without delivery. It returns false if the payload store is down.
+// isRepeat reports whether rec duplicates an earlier event, and so will never be delivered. It returns false if the payload store is down.
 func (q *runSearch) isRepeat(ctx context.Context, rec *backend.Delivery) bool {
 	reservation := engine.ReservationOf(&rec.Record)
 	if reservation == nil || q.reg.Claims == nil || q.storeDown.Load() {
@@ -373,7 +374,7 @@ func (*Registry) HasID(s *flow.Step, r *backend.Record, id string) bool {
 	return (&RunChoice{ID: id}).names(s, &backend.Delivery{Record: *r})
 }
 
-// takes reports whether r matches the search. It also drops r's event data, unless q.Events is set.
+// takes reports whether r matches the search. As a side effect, it strips r.Event to its id, source and type, unless q.Events is set.
 func (q *runSearch) takes(r *StoredRun) bool {
 	chosen := q.chooses(cmp.Or(r.For, r.Step))
 	if q.inner[r.Step.UID] {
@@ -421,11 +422,12 @@ type StoredRun struct {
 	NewerVersion bool
 	// Letter is set for a dead letter. The event may have failed at a step other than StoredRun.For.
 	Letter *letters.Letter
-	// Key and Subject identify a wait in a join: see join.Part. Missing names the parts that have not arrived.
+	// These are set if the run waits in a join. Key identifies the wait, and Subject is its human-readable name (see join.Part). Missing
+	// names the branches or event types that have not arrived.
 	Key, Subject string
 	Missing      []string
-	// Limit identifies the limit that the run waits for, by its name, limit-by attribute or address. LimitKey is the run's key
-	// under that limit.
+	// These are set if the run waits for a rate or concurrency limit. Limit is the limit's name, or else its limit-by attribute or the
+	// server's address. LimitKey is the key under which the run's calls are counted.
 	Limit, LimitKey string
 	// Tasks holds the paths of the tasks that a workflow run had reached when it was stored.
 	Tasks  []string

@@ -43,8 +43,8 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // on a bad signature p is nil, so forged attempts are not shown
 		r.Progress = p
 	}
-	// Any sender can set the attribute that holds the task names, so read it only from records that Sidestep wrote. A run that waits in a
-	// journal (RunRole) is always ours. Its signature is not checked, because its data may not have been loaded.
+	// The task names are in an event attribute that any sender could forge, so trust them only in records that Sidestep wrote. Only
+	// Sidestep writes a RunRole part. We skip the signature check for such a part, because its data may not have been loaded.
 	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
 		e.Type == flow.StoredRunType && reg.Signer.IsStoredRun(l.step.Channel, e)) {
 		r.Tasks = flow.TasksOf(e)

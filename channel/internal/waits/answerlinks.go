@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file handles HTTP requests to the links that accept late answers, on any dispatcher. The first answer in the inbox wins,
-// and the leader stores that verdict before acking the answer's record. So a dispatcher that has stored an answer can find out
-// whether the answer won, even while there is no leader:
+// This file handles HTTP requests to callback links, on any dispatcher. If a link gets several answers, the first in the join's inbox log
+// wins. The join's leader stores a verdict that names the winner, and only then acks the answer. So a dispatcher can always find the
+// winner, in the verdict or in the inbox, even while there is no leader:
 //
 //	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
 
@@ -80,8 +80,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	// The wait is over, and its step is not in the table, perhaps only briefly. Check for a stored answer, so that an answered link is not
-	// reported as gone.
+	// The wait has ended, and its step is missing from the table, perhaps only briefly. If the link was answered, report that rather than
+	// ErrLinkGone.
 	case l.host == nil && over:
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
@@ -118,8 +118,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	return l, nil
 }
 
-// isUnowned reports whether the wait is stranded: its subscription is gone, but the consumer group that holds it still exists. No answer
-// can reach such a wait, not even through a new subscription of the same name. A nil wait is not stranded.
+// isUnowned reports whether the waiting event is stranded: its subscription was deleted, but the consumer group still exists. No answer can
+// reach the event, even if a subscription of the same name is created. It returns false for a nil wait.
 func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
@@ -152,8 +152,8 @@ func (l *Link) Choices() []string {
 	return strings.Split(l.choices, ",")
 }
 
-// Choice returns a special answer that means "continue with the step's input event". If a choice is given, it is added to that event as
-// ChoiceAttribute.
+// Choice builds the answer for a decision, such as an approval. The flow then continues with the event that the step received. A non-empty
+// choice is added to that event as ChoiceAttribute.
 func (l *Link) Choice(choice string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
 }
@@ -187,7 +187,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// Keep the answer for at least an hour, because l.within is zero if the step no longer accepts callbacks.
+	// l.within is zero if the step no longer accepts callbacks. The one-hour minimum keeps the answer from expiring at once.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// withoutCancelled removes the parts of cancelled runs from the task's wait. It returns Undecided if there are none.
+// withoutCancelled removes the events of cancelled runs from the wait that this task is ending. It returns Undecided if there are none.
 func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
 	co, c := t.co, t.lease()
 	gone, staying := co.cancelledParts(host, w)

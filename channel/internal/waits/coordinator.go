@@ -106,7 +106,7 @@ type joinTask struct {
 	co        *Coordinator
 }
 
-// Enter diverts the task's event, or its answer, to a join if it must wait there. Undecided means that delivery goes on as usual.
+// Enter checks whether the task's event, or the step's answer, must wait in a join, and sends it there. If not, it returns Undecided.
 func Enter(t Task, s *flow.Step) engine.Outcome {
 	if s.Join == nil && s.AnswersWithin == 0 {
 		return engine.Outcome{}
@@ -127,7 +127,7 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 	return o
 }
 
-// Detour performs the task's pending join work: it submits a part, or ends a wait.
+// Detour does the join work that a task must finish before delivery goes on. It either adds an event to a join, or ends a wait.
 func (co *Coordinator) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
 	t := joinTask{task, b, w, r, to, co}
 	var o engine.Outcome

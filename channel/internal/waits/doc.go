@@ -1,6 +1,6 @@
-// Package waits lets an event wait for external input. All waits use one mechanism: related events are stored as parts under one
-// key in a join's journal (package join). The task that adds the last part gets a lease on all of them and processes them. The
-// step that owns the journal is the wait's host. The parts are:
+// Package waits lets an event wait for external input. Every kind of wait is a join of related events, called its parts. The parts are
+// stored under one key in a log, the journal (package join). The step that owns the journal is the wait's host. The task that adds the last
+// part gets a lease, the exclusive right to process all the parts. For each kind of wait, the parts are:
 //
 //	a Parallel or Trigger  the answers of the branches, or events of several types
 //	a late answer          the event that a step accepted with 202, and the answer posted to its link

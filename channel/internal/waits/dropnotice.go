@@ -146,7 +146,7 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 	return nil
 }
 
-// wakeDropped sends failure to a workflow run that called the removed flow and still waits for its answer.
+// wakeDropped tells a waiting workflow run that its call has failed, because the flow that it called was removed.
 func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
 	key := LinkKey(caller)
 	note, err := n.links().Wait(ctx, key)

@@ -18,14 +18,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Two kinds of edit leave a wait's parts in a place that its remaining parts can never reach. The leader resubmits such parts,
-// and then marks the originals as consumed. After a crash in between they are resubmitted again, and the journal ignores the
-// duplicates.
+// After two kinds of edit, a wait could never complete: the events that it still needs now go to another step or key. So the leader copies
+// the waiting events there, and then marks the originals as consumed. After a crash in between they are copied again, and the journal
+// ignores the duplicates.
 //
-//	a flow is shortened, and the host is removed  --> waits for late answers go to their flow.Step.Home
+//	a flow is shortened, and the host is removed  --> waits for callbacks move to the step that flow.Step.Home returns
 //	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
 //
-// Other edits move nothing. A wait stays in the journal that stores it, and its step is looked up when the wait ends.
+// After any other edit, waiting events stay where they are. The step at which they continue is looked up when the wait ends.
 const (
 	movesAtOnce = 32
 	// After scanning the journal, the leader pauses for searchShare times as long as the scan took.
@@ -135,7 +135,7 @@ func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bo
 	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
 }
 
-// rekey resubmits waiting events under their new key after a Trigger was changed. It skips events that the Trigger no longer joins.
+// rekey moves waiting events to their new join key after a Trigger was edited. It skips events that no longer match the Trigger's join.
 func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ error) {
 	for _, p := range pieces {
 		former, slot, value := p.ID, slices.Index(host.Join.Types, p.Name), host.Join.KeyOf(p.Event)
@@ -152,9 +152,9 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves a wait for a callback answer from a removed step to another step. The event and its answer may move separately.
-// Whichever moves first records the destination in the LinkWait, for the other to follow. The old step marks the wait as consumed for
-// good. That is safe: flows shrink from the end, so the wait never comes back.
+// moveLateWait moves an event that waits for a callback, or the callback's answer, from a removed step to another step. The two may move at
+// different times. The first to move stores its destination in the LinkWait, and the second follows it there. The old step never accepts
+// this wait again. That is safe: a shortened flow always loses its last subscriptions, so the wait never moves back.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {

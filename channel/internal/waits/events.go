@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file routes a Broker's events to the workflow runs that listen for them. Like late answers, the events pass through the
-// inbox, so the leader sees both in order:
+// This file routes a Broker's events to the workflow runs that listen for them. The events go through the same inbox log as the answers to
+// callbacks, so the leader sees events and answers in the order of their arrival:
 //
 //	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
 //	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
@@ -41,7 +41,7 @@ func (Listeners) IsHeard(c *flow.Channel, r *backend.Record) bool {
 	return p.Role == join.HeardRole
 }
 
-// hear matches a Broker event from the inbox against the workflow's filters, and adds the matches to the journal.
+// hear passes a Broker event from the inbox to the workflow runs whose listen filters match it, or stores it until a run listens.
 func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	j := t.co.terms.led(s.UID)
 	if j == nil {
@@ -93,14 +93,14 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		// If the workflow has dead-lettered runs, e is kept longer in case they are redriven. Look for such runs now, not just when e
-		// expires. By then a run may have been redriven, and be neither a dead letter nor listening yet.
+		// A dead-lettered run may need e after a redrive, so e is kept longer if the workflow has such runs. Check now, as well as when e
+		// expires. The later check alone would miss a run that has just been redriven but is not listening yet.
 		t.deadRunsSeen(s, j)
 	}
 	return nil
 }
 
-// forwardEvents sends the given waiting events to the runs that listen for them. If no run listens, it removes the expired events.
+// forwardEvents sends stored Broker events to the workflow runs that now listen for them. If none does, it deletes the expired events.
 func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	mailboxes := c.term.Listeners(c.Key)
@@ -170,8 +170,8 @@ func (t joinTask) awaitEarlierSignals() {
 	}
 }
 
-// expireSignals removes the expired signals (answers and events) of a key at which no run waits. A signal that has not expired stays,
-// because its run may only be busy, or on its way to the journal.
+// expireSignals deletes the expired answers and events under a key that no workflow run is waiting on. It keeps the rest, because their run
+// may still come: it may be executing, or about to be stored in the journal.
 func (t joinTask) expireSignals(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part

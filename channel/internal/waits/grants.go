@@ -22,7 +22,7 @@ import (
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
 	wakesAtOnce = 8
-	// doubtFor is how long a new leader treats waiting events as redelivered, since the previous leader may have sent them.
+	// The previous leader may already have sent some waiting events. So for its first doubtFor, a new leader flags them as redelivered.
 	doubtFor = 10 * time.Second
 )
 
@@ -78,8 +78,8 @@ func (j *term) enqueue(p *join.Part, inherited bool) {
 	}
 	j.grants.used.Store(true)
 	ref, queues := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
-	// Wake the event at once if its step was removed or now has a different limit. The event may belong to another step now, and must move
-	// there before this step's logs are deleted.
+	// If an edit removed the step or replaced its limit, wake the event now, without a permit. The event may have to move to another step,
+	// and must do so before this step's logs are deleted.
 	if len(queues) == 0 || p.Role == join.LimitedRole && (queues[0].Name != j.grants.limit || inherited && host.Removed()) {
 		j.grants.Grant(ref, nil)
 		return
@@ -90,7 +90,7 @@ func (j *term) enqueue(p *join.Part, inherited bool) {
 	}
 }
 
-// openQueues enqueues the parts of a journal that was just opened.
+// openQueues runs when this process becomes leader. It puts the journal's throttled events and runs into the limiter's queues.
 func (j *term) openQueues(ctx context.Context) error {
 	j.grants.journal, j.grants.more, j.grants.limit = j.Journal, make(chan struct{}, 1), j.limitOfHost()
 	if _, parts := j.Limited(); parts == 0 {

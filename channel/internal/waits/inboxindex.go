@@ -19,7 +19,7 @@ import (
 const (
 	// inboxIndexIdle is how long an unused index is kept.
 	inboxIndexIdle = time.Minute
-	// inboxIndexSlack is the minimum number of records that an index reads before it is rebuilt.
+	// To bound its memory, an index is rebuilt once it has read twice as many records as in its first scan, plus inboxIndexSlack.
 	inboxIndexSlack = 10_000
 )
 

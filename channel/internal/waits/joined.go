@@ -22,7 +22,7 @@ import (
 //	                               +-- Trigger: the event for its step ------+
 //	                               '-- incomplete: a dead letter ------------'
 //
-// If the process dies before it marks the wait as ended, the same parts are joined again into an event with the same id.
+// "mark" records in the journal that the wait has ended. After a crash before that, the parts are joined again, with the same event id.
 
 // lease is a task's exclusive right to end a wait. It implements engine.Lease.
 type lease struct {
@@ -31,7 +31,7 @@ type lease struct {
 	holder joinTask
 	// over is set once the lease is settled, released or postponed.
 	over bool
-	// due is set if the task was started just to end this wait, and so has no record of its own.
+	// due is set if the leader started the task just to end this wait, for example at its deadline. Such a task has no real record.
 	due bool
 	// granted means that the event was only waiting for a rate or concurrency limit, and now has its permit. The JoinObserver is not told
 	// of such waits.
@@ -41,13 +41,13 @@ type lease struct {
 	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the part whose arrival completed the wait. It is nil if the wait ended in another way, such as a timeout. lease.payloads
-	// holds the payloads of all parts.
+	// last is the event whose arrival completed the wait, or nil if the wait ended in another way, such as a timeout. The payloads are
+	// those of all events in the wait.
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // the wait is for a late answer
-	// woken is the workflow run's state after it has received the answers and events that woke it. It is nil if a crash could lead to a
-	// different state, because the run or one of those signals is not stored yet.
+	// woken is the workflow run's state after it received the answers and events that woke it. It is set only if the run and all of those
+	// inputs are stored, so that recovery from a crash would reach the same state.
 	woken *event.Event
 	// signals holds the answers and events that woke the workflow run, and the stored run itself.
 	signals []join.Piece
@@ -70,7 +70,7 @@ func (c *lease) Since() (due, led time.Time) {
 	return due, c.term.Opened()
 }
 
-// CheckLease returns Undecided while a lease is valid. If leadership was lost, it returns an outcome that abandons the lease.
+// CheckLease returns Undecided if the task may go on ending its wait. If this process no longer leads the join, the task must give up.
 func CheckLease(l engine.Lease) engine.Outcome {
 	switch c, is := l.(*lease); {
 	case !is || c.term.holds():
@@ -157,7 +157,7 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	}
 	incomplete := c.Reason == join.Late || c.Reason == join.Full || c.Reason == join.Edited ||
 		c.Reason == join.TimedOut && (s.Join == nil || !s.Join.Continue)
-	// A redrive or the Trigger's filter may bring this event back here. Mark it, so that it is not joined a second time.
+	// The joined event may reach this join again, through a redrive or because the Trigger matches its type. Mark it as already joined.
 	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) {
 		run := flow.ContextOf(e)
 		run.Joined = e.ID
@@ -176,8 +176,8 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// checkKey turns o into a failure if the event was signed with an unknown key, because its routing data cannot be trusted. The
-// dead letter includes the late answer or the joined event, so that a redrive can forward it.
+// checkKey turns o into a failure if the event was signed with an unknown key, because its routing data cannot be trusted. The wait's
+// result (the callback's answer or the joined event) is saved with the dead letter, so that a redrive can forward it.
 func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	e := o.Position.Event
 	if e == nil || flow.ContextIn(e).Unverified == nil || o.Verdict == engine.Dropped || o.Verdict == engine.Cancelled {
@@ -198,8 +198,7 @@ func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			// This is the callback answer to the waiting event, and continues that event's path. Reporting it too would add a second path
-			// to the run's trace.
+			// Skip the answer that came by callback. The waiting event is already reported, and reporting both would fork the run's trace.
 			continue
 		}
 		if part := w.Pieces[i].Event; part != nil {
@@ -262,8 +261,8 @@ func (c *lease) note(w *join.Whole) {
 	}
 }
 
-// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy of the data. An answer that came
-// by callback is passed on without a copy, so in that case payloads are kept if a stored record may still refer to them.
+// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy of the data. A callback's answer
+// is different: it is forwarded without a copy. So after a callback, the payloads stay if any stored record may still refer to them.
 func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {

@@ -26,7 +26,8 @@ import (
 //	       +-- other parts are missing --> stored in the journal --> the task ends
 //	       '-- it is the last part ------> the task goes on with the joined event: see joined.go
 //
-// The last part is not written to the journal. Instead, its record is acked only after the joined event's outcome is durable.
+// The part that completes a join is not written to the journal. To survive a crash, its record stays unacked until the result of processing
+// the joined event is durable.
 
 // RemovedBranch is the name of a part whose step is no longer known.
 const RemovedBranch = "(removed)"
@@ -38,11 +39,11 @@ type pendingPart struct {
 	host  string // UID of the step that hosts the join
 	// branches lists the Parallel's branches, so that missing parts can still be named after an edit.
 	branches flow.Steps
-	// goesOn means that the task has more to do after adding this part. So if the part completes the join, another task must deliver the
-	// joined event.
+	// goesOn means that the task continues with its own event after adding this part, for example to dead-letter it. If the part completes
+	// the join, another task must therefore deliver the joined event.
 	goesOn bool
-	// stored means that the part must be written to a log, so that a crash cannot repeat its step. Otherwise the part that completes a
-	// join is used straight from memory.
+	// stored forces the part to be written to a log even if it completes the join, when it would normally be used straight from memory.
+	// This keeps a crash from repeating the call that produced the part.
 	stored bool
 	// inInbox is set if the task read this part from the join's inbox.
 	inInbox bool
@@ -57,13 +58,13 @@ func detourWith(p *pendingPart) engine.Outcome {
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: p}
 }
 
-// enterJoin is called before a step that belongs to a join. It returns Undecided if the step should receive the event.
+// enterJoin handles an event that reaches a joining Trigger, or a branch of a joined Parallel. Undecided means: call the step as usual.
 func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	e := t.At().Event
 	if s.Channel.Trigger != nil {
 		return triggerPart(t, s, e)
 	}
-	// Forget which branch took the event, because after a redrive a different branch may take it.
+	// A redriven event may still name the branch that it entered last time. Clear that, because it may enter a different branch now.
 	if run := flow.ContextOf(e); run.Takers != "" {
 		run.Takers = run.Takers.Without(s.JoinSource())
 		e = run.On(e)
@@ -93,24 +94,24 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 // join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	// The event is past the branch's filter. If there had been a join at that time, the filter would have given the event a ticket.
+	// The event has already passed the branch's filter step, which attaches a join.Ticket if there is a join. So there was no join then.
 	case !s.Part.Filter:
 		return t.Chain().Replay == ""
 	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // a missing entryHeader does not prove that such an event predates the join
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	// For a redriven event, a missing ticket proves nothing: the event loses its ticket if the signing key is unavailable.
+	// A redriven event may have had a join.Ticket and lost it, which happens if the signing key is unavailable.
 	case t.Input().SideLog:
 		return !t.Input().IsRedriven()
 	}
-	// The record has no entryHeader. If Sidestep wrote the record, that proves that there was no join at the time. If another program
-	// wrote it, that proves nothing.
+	// Sidestep adds entryHeader whenever the Parallel has a join, and this record lacks it. So the record predates the join, unless another
+	// program wrote it.
 	_, ours := flow.StoredRun(&t.Input().Record.Record)
 	return ours
 }
 
-// triggerPart turns an event that arrives at a joining Trigger into a part.
+// triggerPart sends e to the join of a Trigger that waits for several event types.
 func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	slot := slices.Index(s.Join.Types, e.Type)
 	if slot < 0 || isJoined(t, s, e) || s.StoppedHere() || engine.UntilDue(e) > 0 {
@@ -131,7 +132,7 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 }
 
 // isJoined reports whether e is the output of the join at step s. Any sender can forge the type and source, so the signed Context.Joined
-// must match too. Older releases (stored format 3) did not set that field, so a retried or redriven event is trusted without it.
+// must match too. Retried and redriven events are exempt: they may come from an older release (stored format 3) that lacked the field.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
@@ -198,8 +199,8 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch finds the join branch that fails because e failed at step s, or returns nil. The branch is s itself or, if s is in a nested
-// flow, the nearest calling branch. The returned part tells the join of the failure, and is nil if the join knows already.
+// failedBranch returns the branch of a joined Parallel that e was in when it failed at step s, or nil. If s is in a nested flow, it
+// searches outwards through the calling steps. It also returns the part that reports the failure, or nil if the join was already told.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -226,8 +227,8 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 // then continue.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	// Look in removed flows too, except after ErrCannotReturn. That error means that the nested flow has an answer, which a redrive can
-	// still deliver. Finding the step would tell its join that the branch has failed.
+	// Look in removed flows too, so that their join learns that the branch failed. But after ErrCannotReturn the join should keep waiting:
+	// the nested flow did produce an answer, and a redrive can still deliver it.
 	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) {
 		s, _ = v.Held().StepOf(to)
 	}
@@ -239,8 +240,8 @@ type inboxRecord string
 
 func (r inboxRecord) Host() string { return string(r) }
 
-// handIn adds the task's event to its join. After a failure the task retries in memory, because the usual retry side log would not record
-// that the event is meant for the join.
+// handIn adds the task's event to its join. If that fails, the task waits in memory to retry. It cannot use the usual retry side log,
+// because a record there does not say that the event is meant for the join.
 func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	co := t.co
 	host := t.View().Step(p.host)
@@ -306,7 +307,7 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		// This part completes a wait, but the task is busy ending another. Leave it to a new task, through the inbox.
+		// This part completes a wait, but a task can end only one wait at a time. Store the part in the inbox, so that a new task gets it.
 		if c != nil && t.lease() != nil {
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
@@ -330,9 +331,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the task may write p straight to the journal, without going through the inbox. A woken workflow run that waits
-// again must do so, because its new state must reach the journal before its old state is removed. With the inbox in between, a crash could
-// leave two diverging copies of the run.
+// mayAdd reports whether the task may write p straight to the journal, bypassing the inbox. A workflow run that resumed and now waits again
+// must bypass it. The run's new state has to be in the journal before its old state is removed, or a crash could leave two diverging copies
+// of the run.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
@@ -370,8 +371,8 @@ func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err
 	return p, nil
 }
 
-// endCopies keeps a run from staying unfinished in the history when an event reaches a Trigger's join twice. Each copy has its own run,
-// and the join will use only one of them. We cannot tell which, so both runs are marked as joined now.
+// endCopies handles an event that reaches a Trigger's join twice. Each copy has its own run in history. The join uses only one copy, so the
+// other run would show as unfinished forever. We cannot tell which copy it will use, so both runs are marked as joined now.
 func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return

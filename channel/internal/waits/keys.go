@@ -16,7 +16,7 @@ import (
 const entryHeader = "sidestep-entry"
 
 // AddEntry adds the header from which a Parallel's branches derive their join key. The caller must set r.Dedup first. Duplicates of an
-// event must get the same key, because a step that answers by callback does so only for the first copy.
+// event must get the same key: a step calls back only for the first copy, so a separate join for a duplicate would never complete.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return

@@ -75,14 +75,13 @@ func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event)
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// Drop a forged approval decision. If no approval step comes before s, only the event's sender can have set it.
+	// ChoiceAttribute carries an approval step's decision. If no such step comes before s, the sender forged the attribute, so drop it.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
-		// Close the link, unless a duplicate of this event is waiting for an answer on it. A deadline (n.Until) is the sign of such a
-		// wait.
+		// Duplicates of an event share its link. If n.Until is set, a duplicate got a 202 and is waiting, so leave the link open.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
 			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
 				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // retried in the background on failure
@@ -108,7 +107,7 @@ func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.
 	return e
 }
 
-// withoutLink returns e without its link state, so that the next step gets a new link.
+// withoutLink removes the callback link from e's Context, so that the next step gets a new link.
 func withoutLink(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Late = flow.LateAnswer{}

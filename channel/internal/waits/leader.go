@@ -25,8 +25,8 @@ import (
 //	another process --> <log>//<uid>/join-ordered --> a task of the leader --.
 //	a task of the leader ----------------------------------------------------+--> <log>//<uid>/join-parts-ordered
 //
-// The inbox's runner is discovered, started and paused like that of any side log, so waits still end after their join was removed
-// from the table. See joining.go for what the tasks do.
+// The engine finds and consumes the inbox like any other side log, whether or not the step still has a join. So existing waits still end
+// after an edit removes the join. See joining.go for what the tasks do.
 const (
 	// joinTick is how often the leader checks its leadership and the deadlines.
 	joinTick = 250 * time.Millisecond
@@ -67,8 +67,8 @@ type inboxPosition struct {
 	begun  time.Time // when the last record's task started; zero while it waits for a slot
 }
 
-// horizon returns the clock against which deadlines are checked, which is normally now. While the inbox has a backlog, the clock is the
-// time at which the last record read was stored. So a wait does not time out while an event that arrived in time is still unread.
+// horizon returns the time to compare deadlines with, normally now. But a wait must not time out if its event arrived in time and is still
+// unread in the inbox. So while the inbox has a backlog, horizon returns the timestamp of the last record read.
 func (j *term) horizon(now time.Time) time.Time {
 	if p := j.reached.Load(); p.stored.Before(now) && (p.begun.IsZero() || now.Sub(p.begun) < joinQuiet) {
 		return p.stored
@@ -76,8 +76,8 @@ func (j *term) horizon(now time.Time) time.Time {
 	return now
 }
 
-// holds reports whether this process still leads the join. Once false, it stays false, even if the backend continues the term after
-// a late heartbeat. A task may have left its record unacked meanwhile, and only a new subscription receives that record again.
+// holds reports whether this process still leads the join. After a late heartbeat the backend may give leadership back, but holds stays
+// false, to force a new subscription. Tasks may have abandoned records in the meantime, and only resubscribing gets those redelivered.
 func (j *term) holds() bool {
 	if term, _ := j.leader.Term(); term != j.number {
 		j.lapsed.Store(true)
@@ -92,7 +92,7 @@ type terms struct {
 	capacity join.Room
 }
 
-// led returns the current term of a join, or nil if this process is not its leader.
+// led returns the leader's state for the join at step uid, or nil if this process does not lead that join.
 func (all *terms) led(uid string) *term {
 	v, _ := all.open.Load(uid)
 	if j, ok := v.(*term); ok && j.holds() {
@@ -184,8 +184,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			// This process got a record although it is not the leader, so the inbox is moving to another backend. Leave the record for
-			// redelivery.
+			// A process that is not the leader gets a record only while the inbox moves to another backend. Leave it for redelivery.
 			return nil, engine.ErrNotOurs
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())
@@ -213,8 +212,8 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
 			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// To avoid a deadlock, add the record to j.unsorted only once it has a task slot. Running tasks wait for the records in that
-			// set, and could fill all slots while doing so.
+			// Running tasks wait until the records in j.unsorted are processed. So add this record only once it has a task slot. Otherwise
+			// the waiting tasks could fill all slots, and deadlock.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -283,8 +282,8 @@ func (j *term) endDue(by time.Time) error {
 	return nil
 }
 
-// jobFor returns the job that ends a wait when no incoming record does. A task derives the IDs of its output from its input record, so the
-// job gets a placeholder record.
+// jobFor returns a job that ends a wait without an incoming record, for example on a timeout. The job gets a placeholder record, because a
+// task derives the IDs of its output from its input record.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
 	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
@@ -318,8 +317,8 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// Write r even though the flow was removed, because the flow may be restored. If r marks events as already joined, losing r would
-		// get them joined again.
+		// The flow was removed, but write r anyway. It may mark events as already joined. Without it, they would be joined a second time if
+		// the flow is restored.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)

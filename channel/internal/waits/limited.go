@@ -14,13 +14,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A step with a per-key limit is called only by its journal's leader, so one process counts all calls and sees all waiting events:
+// To enforce a per-key limit, one process must see all calls and waiting events. So only the leader of the step's journal calls the step:
 //
 //	event --+-- another process leads --> the inbox --> a task of the leader, which asks again
 //	        +-- it gets a permit -------> the call
 //	        '-- else -------------------> the journal, and its queue --> grants.go
 //
-// A throttled event is stored like any other waiting event, plus the headers of a part.
+// A throttled event's record is like that of an event that waits for a retry, with join.Part headers added for the journal.
 
 // WaitingWriter encodes a task's event with its attempts so far: see the engine's TaskWriter.
 type WaitingWriter interface {
@@ -74,7 +74,7 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// Wait in memory if the journal is unavailable, or could break the order of the event's key.
+	// Throttled events normally wait in the journal. Wait in memory instead if the event must stay in order, or side logs are unavailable.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {

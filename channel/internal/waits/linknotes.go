@@ -22,12 +22,12 @@ import (
 //	      |------------+----------------+-------------------------|   wait note: the wait's step, deadline and choices
 //	                                    |-------------------------|   verdict: which answer counts
 //
-// A link with neither note is closed. Older links are an exception: stored format 3 wrote no wait note, and format 4 wrote none
-// while the store was down. Such links are open unless a note closes them, and are recognized by their lower-case keys. Newer
-// links have upper-case keys, which the older code can also parse.
+// If neither note exists, the link is closed. But older releases issued links without a wait note: always in stored format 3, and during
+// store outages in format 4. Their links therefore count as open until a note closes them. Old links have lower-case keys. New links have
+// upper-case keys, which older releases can also parse.
 
-// needsWaitNote reports whether a callback link is valid only while its LinkWait is stored. That is true of links in the current format,
-// which are recognized by their upper-case key.
+// needsWaitNote reports whether a callback link is in the current format, which has an upper-case key. Such a link is valid only while its
+// LinkWait is stored.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
 // LinkWait records where and until when an event waits for a late answer. It is kept in the payload store, as the link's "wait note".
@@ -38,14 +38,13 @@ type LinkWait struct {
 	Name string `json:"name,omitempty"`
 	// Steps lists the flow's steps as they were, so that the waiting step can be found after the flow has changed.
 	Steps flow.Steps `json:"steps,omitempty"`
-	// Displaced means that the step that owes the answer was removed from the flow, so another step now stores the wait. See
-	// flow.Step.Home.
+	// Displaced means that an edit removed the step that was called, so the event now waits at another step. See flow.Step.Home.
 	Displaced bool `json:"displaced,omitempty"`
 	// Until is the wait's deadline. It is zero until the step responds with 202.
 	Until   time.Time `json:"until,omitzero"`
 	Choices []string  `json:"choices,omitempty"`
 	Text    string    `json:"text,omitempty"`
-	// Entry identifies the run, and Promised is the time of the 202 response. Older releases write neither.
+	// Entry is our internal ID of the run. Promised is when the step responded with 202. Older releases leave both empty.
 	Entry    string    `json:"entry,omitempty"`
 	Promised time.Time `json:"promised,omitzero"`
 	// Mailbox is the journal key under which a workflow run waits. It is empty if an ordinary step's event waits.
@@ -71,8 +70,8 @@ func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
-	// Look the step up by UID. Ignore a match that is paused and in a different log: on Kubernetes, that is just a placeholder that keeps
-	// a deleted flow's events.
+	// On Kubernetes, a deleted flow leaves a placeholder step with the same UID, just to keep its events. Skip that placeholder, which is
+	// recognized by being paused and having a different log.
 	if s := v.Step(n.UID); s != nil && (s.Channel.LogName() == n.Log || !s.Paused) {
 		return s
 	}
@@ -96,7 +95,7 @@ func (n *LinkWait) isOver() bool { return n != nil && !n.Until.IsZero() && time.
 // linkVerdict records how a link was closed. The zero value means that it is still open.
 type linkVerdict struct {
 	State LinkState
-	// Answer is the Subject of the winning answer, or "" if an older release wrote the verdict.
+	// Answer is the ID (Part.Subject) of the answer that came first, or "" if an older release closed the link.
 	Answer string
 }
 
@@ -170,21 +169,21 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a callback link for good, and stores v as the reason. The argument "late" is what the waiting event knows about the link,
-// which may be incomplete.
+// end closes a callback link for good, and stores v as the reason. The argument "late" holds the link's details from the waiting event's
+// Context. Its fields may be empty.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
 	n.HostAt(host) // record the step, so that requests can find the verdict even if the subscription named in the link is gone
-	// Store the event's own flow version, if any, so that a redelivered copy is routed to the same step.
+	// Prefer the flow version that the event carries. If the event is redelivered after an edit, it then still goes to the same step.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver closes a callback link, by storing n with a deadline in the past. A link in the old format would reopen once n expires, so for
-// such a link n is kept longer. The format shows in the letter case of "written", the key as it appears in the URL.
+// putOver closes a callback link, by storing n with a deadline in the past. Pass the key as it is written in the URL: lower case marks a
+// link from an older release. Such a link counts as open when nothing is stored for it, so n is then kept longer.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -224,8 +223,8 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		// The call ended before the step promised an answer with 202. Just delete the link's state, without marking the link as used, so
-		// that a retry can reopen it.
+		// The step never responded with 202, so nothing has waited on this link. Delete its state instead of closing it for good, so that a
+		// retry of the call can use the same link.
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver {
 			_ = links.deleteWait(ctx, key)
 			continue

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits under the key "name" until a run listens for it. One event may wait under several
-// keys, yet must be delivered only once. So pass the first of its keys as "usual", under which the delivery is always recorded.
+// EventPart returns the part for an event that waits, under the key "name", for a workflow run to listen. An event can have several keys,
+// with one part for each. Pass the first key as "usual" for all of them. Delivery is recorded under that key, so it happens only once.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
 	return p
 }
 
-// Names returns the two keys that were passed to EventPart, even after the event has been forwarded to a run's own key (its mailbox).
+// Names returns the "name" and "usual" keys that were passed to EventPart. Unlike p.Key, they stay the same when p is forwarded to a run.
 func (p *Part) Names() (name, usual Key) {
 	all := slices.Collect(p.Keys.All())
 	if len(all) == 0 {
@@ -23,8 +23,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the key and ID under which the journal remembers that event p reached a run. This needs an ID of its own, because p.ID
-// is also remembered when the event expires undelivered. With p.ID, resending an expired event would be taken for a duplicate.
+// delivery returns the key and ID under which the journal records that event p has reached a run. It cannot use p.ID, which is also
+// recorded when the event expires undelivered. If the sender then sent the event again, we would drop it as already delivered.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
@@ -56,7 +56,7 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 	return nil
 }
 
-// Overdue returns the key under which k's events are kept after their deadline. Only redriven runs listen to that key.
+// Overdue returns the key under which expired events of key k are kept, in case a failed run is redriven. Only such runs listen to it.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
 // AsOverdue returns a copy of p that keeps an expired event until the given time, in case a dead-lettered run is redriven. The part must

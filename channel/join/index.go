@@ -76,8 +76,8 @@ type index struct {
 	ended map[ref]bool
 	order []endedAt // the recently consumed parts, oldest first
 	ends  uint64    // total number of parts ever added to index.order
-	// unmarked holds parts whose duplicate was appended to the journal after their "consumed" marker. That marker will be trimmed before
-	// the duplicate, which would then look unprocessed after a restart. So Trim writes a new marker for each.
+	// unmarked lists the parts for which Trim must write another "consumed" marker. For these, the journal reads: part, marker, duplicate
+	// of the part. Once the first two are trimmed, a restarted process would take the duplicate for a new part.
 	unmarked map[ref]struct{}
 }
 
@@ -119,15 +119,15 @@ func (x *index) hasEnded(k Key, id ID) bool {
 	return ended
 }
 
-// hasRoom reports whether the capacity limits allow adding p. Exempt from the limits are:
-//   - a part that helps to end a wait: it fills an empty slot of a waiting key, or belongs to a waiting single-use key
-//   - a late answer, because it cannot be dead-lettered without its event
+// hasRoom reports whether the capacity limits allow adding p. Two kinds of part are accepted even over the limits:
+//   - a part that helps a waiting join to finish, such as a missing event type or another branch of a Parallel
+//   - a callback answer, because it cannot be dead-lettered without the event that it answers
 func (x *index) hasRoom(p *Part, budget int64) bool {
 	var leased []leasedPart
 	if c := x.leases[p.Key]; c != nil {
 		leased = c.parts
 	}
-	// Start below zero to skip the leased parts, which come first and are about to be removed.
+	// Count the key's parts, except those that are being processed (leased) and will soon be gone. They come first in the list.
 	parts, slotTaken := -len(leased), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
@@ -272,8 +272,8 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the given parts from key k, and remembers them as consumed. The key's other parts keep waiting. It is called when a
-// "consumed" marker is written to the journal (seen=false), and when one is read from there (seen=true).
+// end removes the given parts from key k, and remembers them as consumed. The key's other parts keep waiting. Pass seen=false after writing
+// the "consumed" marker for these parts, and seen=true after reading that marker from the journal.
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}

@@ -30,10 +30,10 @@ type Config struct {
 	Log string
 	// Append stores a record in Log, creating the log if necessary.
 	Append func(ctx context.Context, r *backend.Record) error
-	// Renew prepares a part's record to be appended again, by extending the lifetime of its payload.
+	// Renew extends the lifetime of a record's payload. Trim calls it before copying a waiting part to the end of the journal.
 	Renew func(ctx context.Context, r *backend.Record) (*backend.Record, error)
 
-	// Room enforces the limits that all journals of a process share. This journal's parts count towards Namespace. Room may be nil.
+	// Room, if set, limits the number of parts in all journals of this process. It counts this journal's parts under Namespace.
 	Room      *Room
 	Namespace string
 	// Budget returns the process's memory budget in bytes, from which Room's limit is derived. If nil, there is no limit.
@@ -86,7 +86,7 @@ func Open(ctx context.Context, c Config) (*Journal, error) {
 // Opened returns when Open finished reading the journal.
 func (j *Journal) Opened() time.Time { return j.opened }
 
-// Close takes the journal's parts out of the Room's count.
+// Close stops counting this journal's parts against the process-wide limits (Config.Room).
 func (j *Journal) Close() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -235,7 +235,8 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	return err
 }
 
-// Next leases a key that was due by the given time, or returns nil. First call CatchUp, no earlier than that time.
+// Next leases a key whose wait was complete or had timed out at the time "by". It returns nil if there is none. The caller must have called
+// CatchUp since that time, so that the index is up to date.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -56,8 +56,8 @@ func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c 
 	first = j.x.leases[p.Key] == nil && !j.x.hasEnded(p.Key, closed) && !j.x.hasEnded(p.Key, p.ID)
 	if h := j.x.find(p.Key, p.ID); h != 0 && first {
 		first = false
-		// The key already has an answer, but writing it to the journal may have failed. So let p through if it is that same answer, being
-		// retried.
+		// The index already has an answer for this key, but its write to the journal may have failed. Accept p if it is a retry of that
+		// answer.
 		if unstored := j.x.cached[h]; unstored != nil {
 			earlier, _ := PartOf(unstored)
 			first = earlier.Subject == p.Subject

@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Events and runs that wait for a rate or concurrency limit are stored in the journal, because it can fetch any one of millions in
-// constant time. The journal's user decides when such a wait ends. The names of the limits go in a header of their own, so that older
-// releases can still parse the main header.
+// The journal also stores events and runs that wait for a rate or concurrency limit, because it can fetch any one of millions in constant
+// time. It does not enforce the limits: the caller decides when such a wait ends. The limits are named in a separate record header, so that
+// older releases can still parse the main header.
 const (
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"

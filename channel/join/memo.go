@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// The journal lists a consumed part only for the duration Linger, but duplicates must be recognised for the duration rememberFor,
-// even after a restart. So consumed parts are also saved in a memo. The memo has a version byte and one entry per part, oldest
-// first:
+// Duplicates of a consumed part must be recognised for a long time (rememberFor), even after a restart. But the journal's "consumed"
+// markers are trimmed sooner, after Linger. So the list of consumed parts is also saved outside the journal, in a Memo. The format is a
+// version byte, then one entry per part, oldest first:
 //
 //	key (12 bytes) | id (8) | when it was consumed, unix ms (8)
 const (
@@ -39,16 +39,15 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		// Remember the part as consumed. The value true makes Trim write a new "consumed" record if the journal holds a duplicate of the
-		// part; see index.unmarked.
+		// Treat the part as if we had read its "consumed" marker. If the journal holds a duplicate, Trim then writes a new marker.
 		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize saves the list of recently consumed parts to j.Memo, so that duplicates are still recognized after a restart. The journal
-// itself forgets such a part after "linger", so the list is saved twice in that time. Only Trim calls memorize.
+// memorize saves the list of recently consumed parts to j.Memo, so that duplicates are still recognized after a restart. It saves every
+// linger/2, because the journal's own "consumed" markers are trimmed after linger. Only Trim calls memorize.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return

@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// MovedID returns a new ID for a part that a Trigger edit moves to another key. The old ID would look like a duplicate if an undo moved
-// the part back.
+// MovedID returns a new ID for a part that moves to another key because its Trigger was edited. The old key remembers the old ID as
+// consumed. If the edit were undone and the part came back with that ID, it would be dropped as a duplicate.
 func MovedID(slot, slots int, former *Part) ID {
 	return newID(slot, slots, former.Key.String(), strconv.FormatUint(uint64(former.ID), 16))
 }
@@ -34,8 +34,8 @@ func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	// A single-use key is closed once its parts have moved. But if only a callback answer has moved, its event has yet to arrive. Leave
-	// the key open then, so that the event can wait here until it is moved too.
+	// Close a key that serves only one join, now that its parts have moved. The exception is a callback answer that arrived before its
+	// event. The event will still come to this key, and must be able to wait here until it is moved too.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 

@@ -93,7 +93,7 @@ func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSl
 // Outcome is the result of a Parallel's branch, or of a Trigger's wait for one event type.
 type Outcome string
 
-// The values of Outcome. Ordinary parts are stored with one of the first four.
+// The values of Outcome. Missing and Lost are normally not stored, but set when the parts are read and joined.
 const (
 	Arrived  Outcome = "arrived"  // an event arrived
 	Unwanted Outcome = "unwanted" // the branch's filter rejected the event
@@ -109,19 +109,20 @@ type Part struct {
 	ID  ID
 	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late means that the join may already have ended without this part. If all of a key's parts are late, they are delivered only as a
-	// complete set, never as a partial result.
+	// Late means that the join may already have ended without this part, for example by timing out. Late parts alone never produce a
+	// partial result. They are delivered only if they make up a complete join.
 	Late    bool
 	Outcome Outcome
 	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.
 	Subject string
 	// Name is the name of the branch's step, or the event type. Reason is why the branch failed.
 	Name, Reason string
-	// Role says what the part is to a workflow, and the meaning of Keys depends on it. A run lists the event keys that it listens for. An
-	// answer or event names the wait that it is for. A callback answer (AnswerPart) names the mailbox that it must go to.
+	// Role is set if the part belongs to a workflow. What Keys holds depends on the part. For a run, it is the keys of the events that the
+	// run listens for. For an answer or event, it says which of the run's waits is meant. For an AnswerPart, it is the key under which the
+	// run waits.
 	Role Role
 	Keys Keys
-	// Lines names the limit queues in which the part waits; see WaitIn.
+	// Lines is the encoded list of the rate and concurrency limiter queues in which the part waits. WaitIn sets it.
 	Lines string
 }
 

@@ -9,7 +9,7 @@ const (
 	// bytesPerPart sets how many events may wait in joins: the memory budget divided by this, or 4,194,304 by default. Waiting events are
 	// not actually charged to the budget. If they were, they could leave no memory for reading the events that they wait for.
 	bytesPerPart = 64
-	// minParts is how many parts may wait, however small the budget is.
+	// minParts is the lowest possible limit on waiting parts. It applies when the memory budget is small.
 	minParts = 100_000
 	// maxRememberedTotal is how many consumed parts all journals together remember.
 	maxRememberedTotal = 2 * maxRemembered
@@ -79,8 +79,8 @@ func (s *share) leave() {
 	}
 }
 
-// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. To leave room for others, a namespace must
-// stop once it uses as much of the capacity as is still free.
+// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. A namespace may add parts only while it uses
+// less capacity than remains free. So a single namespace can fill at most half, which leaves room for others.
 func (s *share) hasRoom(budget int64) bool {
 	return s.namespace.waiting.Load() < max(budget/bytesPerPart, minParts)-s.room.waiting.Load()
 }

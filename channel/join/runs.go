@@ -16,7 +16,7 @@ import (
 //	the answer of a link or a flow ------------------------> mailbox, slot 1
 //	an event --> the key of the listens that want it --+--> mailbox, slot 1, of each run that listens to that key
 //
-// The run's part names the keys that it listens to. An event's key is complete when it has a listener.
+// A waiting run lists the event keys that it listens for. An event waits under its key until some run lists that key.
 
 // Role says what a part represents for a workflow. It is empty in ordinary joins.
 type Role string
@@ -30,7 +30,7 @@ const (
 	HeardRole  Role = "heard"  // an event that has not been matched against the workflow's filters yet
 )
 
-// RoleNames returns the display names of the two slots used by parts with a Role.
+// RoleNames returns the display names of the two things that a workflow's wait joins.
 func RoleNames() []string { return []string{"the run", "an answer or event"} }
 
 // Keys is a set of keys, concatenated into a string. Unlike a slice, it keeps Part comparable.
@@ -66,8 +66,8 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part for a run that waits in its mailbox. The part's ID is derived from "wait", which must therefore be different
-// each time the run waits.
+// RunPart returns the part that stores a waiting workflow run under the key "mailbox". Pass a different "wait" each time the run waits. It
+// determines the part's ID, and a repeated ID would be dropped as a duplicate.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -75,8 +75,8 @@ func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) P
 	}
 }
 
-// PartFor returns the part that carries an answer or event to a workflow run, to be stored under the key k. A run can wait for several
-// things, and "name" says which one this is. The source and id tell apart several parts with the same name.
+// PartFor returns a part, with key k, that carries an answer or event to a workflow run. A run can wait for several calls and events at
+// once, and "name" says which of them this part is for. Parts with the same name, source and id count as duplicates.
 func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Time) Part {
 	return Part{
 		Key: k, ID: newID(1, 2, name.String(), source, id), Since: sent, Deadline: until, Outcome: Arrived,
@@ -144,13 +144,13 @@ func (x *index) stopListening(h handle) {
 	}
 }
 
-// mustTake reports whether to accept p although the journal is full. That is the case if a waiting workflow run depends on p to continue.
-// Pass the number of parts already under p.Key as "others".
+// mustTake reports whether a workflow run needs p in order to continue. If so, p is accepted even when the journal is full. The argument
+// "others" is the number of parts that p.Key already has.
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	// A leased key means that this run was just woken and now waits again. Its new entry replaces its old one, and so needs no extra room.
+	// If the key is leased, the run was just woken and is going back to waiting. It replaces its own old part, so it needs no extra space.
 	case RunRole:
 		return x.leases[p.Key] != nil
 	case LetterRole:
@@ -184,8 +184,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen adds to lease c the parts that have arrived under its key since the lease was taken. It does nothing and returns false if it is
-// too early, because events for the leased workflow run are still on their way to its mailbox.
+// Widen extends lease c to the parts that have arrived under its key since the lease was taken. If c holds a workflow run, events that the
+// run listens for may not have been forwarded to that key yet. Widen then does nothing, and returns false.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

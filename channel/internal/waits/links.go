@@ -87,8 +87,8 @@ type LinkURL struct {
 	token string
 }
 
-// URL returns the signed answer link for a wait at step s. New waits have an upper-case key, and waits from older releases
-// have a lower-case key. The link keeps that case, because needsWaitNote uses it to tell new links from old links.
+// URL returns the signed callback URL to which step s can post its answer later. Do not change the case of key: needsWaitNote uses it to
+// tell current URLs (upper case) from those of older releases (lower case).
 func (links *Links) URL(s *flow.Step, key string) LinkURL {
 	token := links.Claims.Room().Token(key + s.UID)
 	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}
@@ -151,8 +151,8 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
-	// If an earlier attempt chose a step to store this wait, keep that step even after a flow edit. Its journal may already hold the
-	// answer, or a copy of the event.
+	// An earlier attempt may already have picked the step whose journal stores this wait. Keep using that journal even if the flow was
+	// edited since, because the answer or a copy of the event may be there already.
 	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
 		l.Wait = *earlier
 	}

@@ -12,15 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// If the backend loses its data but the payload store does not, a link stays open although its run is gone. Searching for the run
-// scans all logs of a namespace, so cheaper checks come first:
+// This file detects callback URLs whose run no longer exists. That happens if the backend loses its data but the payload store does not.
+// Searching for the run scans all logs of a namespace, so two cheaper checks come first:
 //
-//	the leader has the wait? --no--> the journal predates the step's 202? --no--> a log has the run? --no--> lost
+//	run in the leader's index? --no--> journal intact since the wait began? --no--> run in any log? --no--> lost
 //
-// The verdict "lost" is not persisted, so the link works again if the backend is restored. When in doubt the link stays open,
-// because the sender of a rejected answer might not try again.
+// We do not store that a run is lost, so its URL works again if the backend is restored. When in doubt we accept the answer, because its
+// sender might not try again.
 const (
-	// promiseGrace is how long a run may take to reach the journal after the step's 202.
+	// promiseGrace is the time allowed for storing a run in the journal after its step returns 202. Until then, it never counts as lost.
 	promiseGrace  = 2 * time.Second
 	journalAgeTTL = time.Second
 	// lossCheckLimit is the timeout for checking that the run behind a callback link still exists. After a timeout, such checks are
@@ -31,7 +31,7 @@ const (
 	journalAgeIdle = 10 * time.Minute
 )
 
-// journalAge tracks how far back in time a step's journal is known to have lost no records.
+// journalAge records since when a step's journal has lost no data. A run that began to wait after that time cannot have been lost.
 type journalAge struct {
 	idle      *time.Timer
 	searching chan struct{} // one search at a time

@@ -17,11 +17,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A workflow run that waits for an answer or an event is stored in its mailbox, which is a key in the workflow's journal (see
-// join/runs.go). Signals for the run are stored as further parts under the same key:
+// A workflow run that waits for an answer or event is stored in the workflow's journal under a key of its own, called its mailbox (see
+// join/runs.go). Answers and events for the run, called signals, are stored under the same key. They have three sources:
 //
-//	POST to a link --> the inbox --> the verdict --+--> the mailbox --> Recipient.Wake --> the run goes on
-//	a flow ends, and finds the note of its caller -+
+//	the first answer posted to a callback URL -----+--> the mailbox --> Recipient.Wake --> the run goes on
+//	the answer of a flow that the run has called --+
 //	an event of the Broker (events.go) ------------'
 
 // Recipient is the interface through which a task passes mailbox contents to the workflow runtime.
@@ -30,8 +30,8 @@ type Recipient interface {
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
 	// EarlyEvent returns how long a correlated event is kept if no run is listening for it yet.
 	EarlyEvent() time.Duration
-	// Wake adds the received answers and events to a stored run, and returns it in Outcome.Position. Errors yield Failed or
-	// BackendAway.
+	// Wake hands a stored run the answers and events that have arrived for it. It returns the updated run in Outcome.Position. On error,
+	// the Outcome's Verdict is Failed or BackendAway.
 	Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome
 	// Release frees the memory of the task's run.
 	Release()
@@ -40,14 +40,14 @@ type Recipient interface {
 // WakesAttribute counts how often a stored run has been woken. Duplicates of a run have the same count, and only one of them is kept.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns the engine.Detour that stores a run of workflow s, as part p, until an answer or event arrives in its mailbox. If one
-// is already there, the run continues without being stored. Set mustStore to store it even then.
+// ToMailbox returns a Detour that tells the engine to store a workflow run until an answer or event arrives for it. The part p describes
+// the wait. If something has already arrived, the run continues at once. It is then stored only if mustStore is set.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the key of the mailbox that l leases, and the run that was woken from it. The run is nil if it might wake in a
-// different state after a crash, because the run or one of its signals is not stored yet.
+// FromMailbox takes the lease of a workflow run that was just woken. It returns the key under which the run waited, and the woken run. The
+// run is nil unless it and everything that woke it are stored, since only then would a crash restore the same state.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -82,7 +82,7 @@ func WakesOf(e *event.Event) int {
 	return n
 }
 
-// endWorkflowWait wakes a waiting run of workflow s. If the wait held events instead, it forwards them to the runs that listen.
+// endWorkflowWait handles a wait that has ended at workflow s. A waiting run is woken. Waiting events go to the runs that listen for them.
 func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	if whole.First.Role == join.EventRole {
@@ -124,7 +124,7 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// dueSince returns when a run became ready to resume: its deadline after a timeout, else the time of the newest part.
+// dueSince returns when a waiting run became ready to resume: at its deadline if it timed out, or else when the last part arrived.
 func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Time) {
 	if why == join.TimedOut {
 		return run.Deadline
@@ -157,12 +157,12 @@ func (co *Coordinator) WakeCaller(ctx context.Context, writer TaskWriter, owed *
 	return err
 }
 
-// answerSignal turns a flow's answer into a part for the mailbox n.Mailbox.
+// answerSignal wraps the answer of a called flow, for delivery to the workflow run that waits under the key n.Mailbox.
 func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
 	p := &pendingPart{event: noAnswer(key)}
-	// Put the time into the part's ID, so that a redriven flow's second answer is not dropped as a duplicate.
+	// A failed flow answers again if it is redriven. Put the time into the ID, so that the new answer is not taken for a duplicate.
 	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(signalTTL))
 	switch {
 	case a.Failure != nil:
@@ -176,7 +176,7 @@ func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	return p
 }
 
-// noAnswer returns a placeholder event for a signal that carries no answer.
+// noAnswer returns an empty event, for waking a run when there is no real answer to deliver.
 func noAnswer(key join.Key) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: LateAnswerPath, Type: PlainAnswerType}
 }
@@ -203,7 +203,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 	return err
 }
 
-// storeAnswerForRun puts a late answer into the mailbox of a workflow run. It drops the answer if another answer has already won.
+// storeAnswerForRun passes a callback answer to the workflow run that waits for it. Only the first answer to a callback URL counts.
 func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
 	notes, first := t.co.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.verdict(t.Context(), host, p.Key)
@@ -220,16 +220,17 @@ func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, er
 	return t.storePart(host, &signal)
 }
 
-// wakeUpName marks the signals that WakeUp sends. A signal normally names the wait that it answers. No wait has this name, so older
-// releases ignore these signals.
+// wakeUpName identifies the dummy answers that WakeUp sends. A real answer names the call or event that the run is waiting for. This name
+// matches nothing, so older releases simply ignore the dummy.
 var wakeUpName = join.KeyOf("", "wake up")
 
-// WakeUp wakes the run in a mailbox of workflow s without satisfying any of its waits. id becomes the signal's event ID.
+// WakeUp wakes the run of workflow s that waits under the key "mailbox", for example to migrate it. It sends the run a dummy event with the
+// given id, which answers nothing that the run is waiting for.
 func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
 	return co.sendEmpty(ctx, s, mailbox, wakeUpName, id, time.Minute)
 }
 
-// sendEmpty sends a signal without data to the named wait of the run in a mailbox.
+// sendEmpty sends an empty answer to the run that waits under the key "mailbox". The name says which call or awaited event it is for.
 func (co *Coordinator) sendEmpty(ctx context.Context, s *flow.Step, mailbox, name join.Key, id string, ttl time.Duration) error {
 	now, e := time.Now(), noAnswer(name)
 	p := join.PartFor(mailbox, join.AnswerRole, name, "", id, now, now.Add(ttl))
@@ -239,7 +240,7 @@ func (co *Coordinator) sendEmpty(ctx context.Context, s *flow.Step, mailbox, nam
 	return co.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
 }
 
-// InterruptedWait reports whether the leased run was woken only by WakeUp. It also returns the time at which the wait began.
+// InterruptedWait reports whether a run was woken by WakeUp alone, with no real answer or event. If so, it returns when the wait began.
 func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	c, has := l.(*lease)
 	if !has {

@@ -40,7 +40,7 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// Keep only events meant for one specific run. Such events have a longer deadline than others.
+		// Keep an event only if its listen filter correlates it with a specific run. Other events have a deadline that expires at once.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
 		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // add signalTTL, as the run may have failed after the event came
 		switch {

@@ -29,8 +29,8 @@ func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
 	need := partCopies * size
 	spare := budget.Replies{Budget: t.co.Budget}
 	switch claims := t.co.Claims; {
-	// Read all parts into memory at once if streaming is impossible or would save little. Late answers, workflows and removed
-	// joins need all their data in memory anyway.
+	// Read all parts into memory if there is no payload store to stream them to, or if they are few or small. Do the same for callback
+	// answers, workflows and removed joins, which need all the data in memory anyway.
 	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
 		if err := t.chargeParts(need); err != nil {
 			return nil, err

@@ -29,7 +29,7 @@ type JoinStatus struct {
 
 	co   *Coordinator
 	term *term
-	// unread is set if the join's step runs in this process, but none of the join's logs have been discovered yet.
+	// unread is set if this process runs the join's step, but has not found the join's logs yet. Refresh then asks the backend.
 	unread bool
 }
 
@@ -46,8 +46,8 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 			s.Keys, s.Next = former.joining()
 			return
 		}
-	// If this process has only just stopped leading the join, wait briefly for it to lead again. A move to another backend causes such a
-	// short gap.
+	// This process is not the join's leader. If it was until a moment ago, wait briefly for it to take over again. Leadership is
+	// interrupted like this when the logs move to another backend.
 	case !s.unread:
 		if end = s.co.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
 			return
@@ -85,8 +85,8 @@ func isLimited(r *backend.Record) bool {
 	return p.IsLimited()
 }
 
-// StepOf returns the step that owes w an answer by callback, or nil if that step was removed. It is s.Host, unless the flow has been
-// edited.
+// StepOf returns the step whose callback answer w is waiting for, or nil if that step was removed. Normally this is s.Host, but it can be
+// another step after the flow is edited.
 func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
 	step, _ := s.Host.StepFor(flow.Steps(flow.ContextOf(w.First.Event).Late.Steps), flow.WayOf(w.First.Event))
 	return step
@@ -117,7 +117,8 @@ func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) 
 		}
 		one.unread = !used && !s.StoppedHere()
 		one.Unknown = !one.Leads && (used || s.StoppedHere() || unlisted)
-		// List a workflow even if no run waits. In a merged list, only the leader's entry can replace another process's Unknown.
+		// List a workflow even if no run waits. The lists of all processes get merged, and processes other than the leader report Unknown.
+		// Without the leader's entry, the result would stay Unknown.
 		if s.Join != nil || s.AnswersWithin > 0 || s.Workflow != nil || one.Keys > 0 {
 			all = append(all, one)
 		}
@@ -209,8 +210,9 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	return n, errors.Join(err, failed)
 }
 
-// releaseRun lets a waiting workflow run continue, by giving each of its pending calls an empty answer. A run that waits only for events
-// gets an empty event. That is riskier, as the awaited event may mean "cancel", so the operator must have named the run (byID).
+// releaseRun unblocks a waiting workflow run for an operator: each pending call gets an empty answer. If the run waits only for events, it
+// gets an empty event instead. A faked event is risky, because it may mean "cancel". So it is sent only if the operator selected this
+// specific run (byID).
 func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
 	recs, err := s.term.PartHeaders(ctx, mailbox)
 	for _, r := range slices.Backward(recs) {
@@ -242,8 +244,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count returns how many waits at a step are for a callback answer, for a join, and for a rate or concurrency limit. A Parallel's first
-// branch stores the first two kinds together, so there both are counted as unjoined.
+// Count returns how many waits a step has of each kind: for a callback (unanswered), for a join (unjoined), and for a rate or concurrency
+// limit (limited). At a Parallel's first branch, callbacks share a journal with the join, and count as unjoined.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

@@ -26,7 +26,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy returns e's Context with a note that the join branch s, if it is one, has taken e and will answer later.
+// TakenBy returns e's Context, for when step s has accepted e and will answer later. If s is a branch of a join, it is added to Takers.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
@@ -35,8 +35,8 @@ func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	return run
 }
 
-// branchesOf returns the Parallel's current branches, if they still match the event's join ticket. It returns "" if an edit has since
-// changed the number of branches, or the position of s.
+// branchesOf returns the branches of the Parallel that contains s. It returns "" if the number of branches, or the index of s among them,
+// has changed since the event entered the Parallel and got its ticket.
 func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
 		return now
@@ -44,13 +44,13 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	return ""
 }
 
-// entersParallel reports whether the task's record is the one with which the event entered the Parallel of s. A copy of that record in a
-// side log counts too.
+// entersParallel reports whether the task is processing the original input record of the Parallel that contains s. A copy of that record
+// that was moved to a side log counts too.
 func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
 
-// newTicket returns the join.Ticket for the task's event at step s. The ticket names the wait and the branch that the event is for.
+// newTicket returns the join.Ticket for the task's event at step s. It says which join the result will go to, and as which branch.
 func newTicket(t Task, s *flow.Step) join.Ticket {
 	e, entered := t.At().Event, entersParallel(t, s)
 	ticket := join.Ticket{Branch: s.Part.Number, Branches: len(s.Join.Names), Subject: e.ID, Entered: t.Input().Record.Stored}
@@ -63,7 +63,7 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	switch entry := flow.HeaderValue(&t.Input().Record.Record, entryHeader); {
 	case entered && entry != "":
 		ticket.Key = join.KeyOf(entry)
-	// Another program wrote the record, so it has no entryHeader. Derive the key from the record's position.
+	// Records that other programs write have no entryHeader. Use the record's offset in the log instead.
 	case entered:
 		ticket.Key = join.KeyOf(t.Input().Position()...)
 	default: // a resent event, or one passed on in memory, has no entry record, so derive the key from its ID
@@ -72,7 +72,7 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	return ticket
 }
 
-// spendTicket marks the join ticket in both events as spent, so that the join hears of a failure only once. The answer may be nil.
+// spendTicket records in e and in answer (which may be nil) that the branch has reported its failure to the join, so that it does so once.
 func spendTicket(branch *flow.Step, e, answer *event.Event) (_, _ *event.Event) {
 	ticket, _ := ticketAt(branch, e)
 	if ticket.Spent = true; answer != nil {

@@ -17,9 +17,9 @@ import (
 // go straight to the reply destination. So they are forwarded one by one too, and the destination gets no mix of joined and single
 // answers.
 
-// unjoinedSearches is how many times the leader scans a removed join for leftover events, with pauses that double from one second. One
-// scan is not enough, because a process that has not seen the removal may add more. Events added after the last scan are forwarded at
-// their deadline.
+// unjoinedSearches is how often the leader looks for leftover answers after a join is removed. It looks repeatedly, because processes that
+// have not seen the removal yet may add more. The pauses double, from one second. Answers that come even later are forwarded at their
+// deadline.
 const unjoinedSearches = 8
 
 // isUnjoined reports whether s is a branch of a Parallel that runs without a join.
@@ -27,7 +27,7 @@ func isUnjoined(s *flow.Step) bool {
 	return s.IsBranch() && s.Channel.Join == nil && s.Join == nil && !s.Channel.Closed && !s.Removed()
 }
 
-// endUnjoined ends the remaining waits once the join is removed from its Parallel. It runs for as long as this process leads.
+// endUnjoined watches for an edit that removes the Parallel's join, and then ends the waits. It runs while this process is the leader.
 func (j *term) endUnjoined() error {
 	for searches := 0; sleep.For(j.ctx, time.Second<<(searches%unjoinedSearches)); {
 		host, err := j.host()
@@ -47,8 +47,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne forwards the answers collected in w separately, not joined, to the reply destination of s. A waiting caller or outer flow
-// does not get them: it gets its answer from the branches that are still running.
+// sendOneByOne forwards each answer in w as a separate event to the reply destination of s. A caller or outer flow may be waiting for the
+// Parallel's result. It gets none of these events, because the branches that are still running will answer it.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {

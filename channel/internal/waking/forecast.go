@@ -13,7 +13,7 @@ const (
 	MinShare = 0.05
 	// A forecast visits at most maxNodes nodes in total, and maxInRow per flow or task list. This also bounds recursive flows.
 	maxNodes, maxInRow = 1024, 128
-	// memory is roughly how many recent choices a node's statistics cover.
+	// memory is roughly how many recent events are used to estimate where an event goes after a node.
 	memory = 200
 )
 
@@ -54,7 +54,8 @@ type arrival struct {
 	share float64
 }
 
-// or combines the predictions for two paths to one node. The earlier arrival wins, unless its path is rarely taken.
+// or merges two predictions for a node that can be reached by two paths. It adds up their probabilities, and takes the earlier time unless
+// that path is rarely used.
 func (a arrival) or(b arrival) arrival {
 	if a.share < MinShare && b.share > a.share || b.share >= MinShare && b.in < a.in {
 		a.in = b.in
@@ -115,7 +116,8 @@ func (f *forecast) leave(n *node, at arrival) arrival {
 	case outer.joins:
 		calls := f.calls
 		f.calls = nil
-		// Add the wait for the slowest branch. If this branch's duration is unknown, assume that it is the slowest.
+		// The fork ends only when its slowest branch does, so add the time by which that branch outlasts ours. Add nothing if we cannot
+		// predict our own branch's duration.
 		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 {
 			all, _ := f.inside(outer, arrival{share: 1})
 			at = arrival{at.in + max(all.in-own.in, 0), at.share * all.share}

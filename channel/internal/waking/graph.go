@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// key identifies a step, its reply, or a stage of its workflow.
+// key identifies a node of the graph: a call to a step, a call to its reply destination, or a workflow.Stage inside a workflow step.
 type key struct {
 	uid   string
 	leg   flow.Leg
@@ -32,7 +32,7 @@ type node struct {
 	open   bool // the node's duration is unpredictable
 	wait   time.Duration
 
-	// These fields mirror workflow.Stage. An event continues to every node in "next", or to just one of them if "chooses" is set.
+	// These fields mean the same as in workflow.Stage. An event goes on to all nodes in "next", or only to one if "chooses" is set.
 	inner, next                       []*node
 	joins, detached, repeats, chooses bool
 	outer                             *node
@@ -195,7 +195,7 @@ func (b *builder) link(n *node) {
 	}
 }
 
-// after returns the nodes that get the answer of s. That includes a next step that is reached over HTTP for an EventPolicy check.
+// after returns the nodes to which the answer of s goes next, even if it gets there over HTTP so that an EventPolicy can be checked.
 func (b *builder) after(s *flow.Step) (next []*node) {
 	switch {
 	case s.Part.Filter:
@@ -273,11 +273,11 @@ func (b *builder) addWorkflow(whole *node) {
 	whole.inner = []*node{nodes[stages[0]]}
 }
 
-// inWorkflow is the key.leg of a workflow's stages.
+// inWorkflow is a special value for key.leg. It marks the nodes inside a workflow.
 const inWorkflow = ^flow.Leg(0)
 
-// sleepsAt returns the key that finds a workflow task's node by path alone. A stored run needs this, because it records only its tasks'
-// paths, not their full StageIDs.
+// sleepsAt returns the key of the node for the workflow task at which a stored run sleeps. The key uses only the task's path, because a
+// stored run does not record the rest of the StageID.
 func sleepsAt(s *flow.Step, path string) key {
 	return key{s.UID, inWorkflow, workflow.StageID{Path: path}}
 }

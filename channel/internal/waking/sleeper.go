@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// idleAfter is how soon an unused server with a wake-up URL may have scaled to zero. It also spaces out the attempts to wake a server
-	// that does not start.
+	// idleAfter is the idle time after which we assume that a server has scaled to zero, if it is not a Knative Service whose pods we can
+	// see. It is also the minimum time between attempts to wake a server that does not start.
 	idleAfter = time.Minute
 	// usualStart is the assumed startup time until a start has been measured. margin is added to the assumed or measured time.
 	usualStart, margin = 10 * time.Second, time.Second

@@ -26,7 +26,7 @@ const (
 	headStart = 25 * time.Millisecond
 	// wakeTimeout limits a wake-up request. It is long because a GET waits for the server to start.
 	wakeTimeout = 5 * time.Minute
-	// maxOutliving limits, per namespace, how many Visits may keep their timers after End. See Visit.Outlive.
+	// maxOutliving limits how many stored runs per namespace may still have wake-up timers running. See Visit.Outlive.
 	maxOutliving = 1024
 )
 
@@ -110,8 +110,8 @@ func (w *Waker) Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, ca
 	return nil
 }
 
-// Knows reports whether the Waker tracks the given definition of workflow s. Runs of other definitions need not call TaskCalls or Chose. A
-// nil Waker knows nothing.
+// Knows reports whether the Waker makes predictions for this version of workflow s. If not, the run can skip TaskCalls and Chose. Knows
+// returns false on a nil Waker.
 func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	if w == nil {
 		return false
@@ -120,7 +120,7 @@ func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	return n != nil && definitionOf(n.step) == definition
 }
 
-// TaskCalls is like Calls, for a call made by a workflow task. The result may be nil.
+// TaskCalls tells the Waker that a workflow task is about to make a call, as Calls does for a step. The result may be nil.
 func (w *Waker) TaskCalls(s *flow.Step, stage workflow.StageID, e *event.Event, again bool, called *atomic.Int64) *Visit {
 	return w.visit(key{s.UID, inWorkflow, stage}, e, again, called)
 }
@@ -226,8 +226,9 @@ func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 	return true
 }
 
-// giveWay cancels a server's wake-up request when a real call is about to be made. The autoscaler would count both requests, and start
-// extra pods. A wake-up is kept if it covers several revisions, or is a GET in flight that measures the startup time. w.mu must be held.
+// giveWay cancels the request that wakes a server, because a real call is about to be made. Otherwise the autoscaler would count both
+// requests and start extra pods. There are two exceptions. With several revisions, the real call would wake only one. And a GET that is
+// already in flight is needed to measure the startup time. w.mu must be held.
 func (w *Waker) giveWay(s *sleeper) {
 	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
 		cancel()

@@ -296,7 +296,7 @@ func (w *activation) turn() engine.Outcome {
 	return w.perform(ready, w.wakeTime(step))
 }
 
-// end closes the links that the run no longer needs. It returns the final outcome if the run has ended, and Undecided otherwise.
+// end returns the run's final outcome, or Undecided if the run goes on. Either way, it closes the callback URLs that are no longer needed.
 func (w *activation) end(step workflow.Step) engine.Outcome {
 	w.recordStep(&step)
 	ended := w.dropEndedLinks(step)
@@ -438,8 +438,8 @@ func (w *activation) answer(eventType string, data []byte) *event.Event {
 
 // faulted ends a run with an error that it has not caught.
 func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
-	// An error that the workflow raised itself becomes the workflow's answer. A nested workflow must fail instead, so that the outer flow
-	// stops.
+	// If the workflow raised the error on purpose, return it as the workflow's answer. But if this workflow runs inside another flow, fail
+	// instead, so that the outer flow stops.
 	if fault.Raised() && !engine.IsNested(w.At().Event) {
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
@@ -448,7 +448,7 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	}
 	o := w.fail(fault)
 	if !w.succeeded && w.At().Event.Type != flow.StoredRunType {
-		// Nothing has succeeded yet, so dead-letter the original event. A redrive then starts over, with the latest definition.
+		// The run has no progress worth saving, so dead-letter its input event. A redrive then starts over, with the latest definition.
 		if !w.run.IsUnsure() {
 			return o
 		}

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file handles workflow calls that are answered late: a call with a link that returns 202, or a call to a flow that takes
-// longer than engine.ShortWait. In both cases a wait note (waits.LinkWait) names the run's mailbox, and package waits delivers
-// the answer there.
+// This file handles workflow calls whose answer comes later. Either a server returns 202 and later posts to a callback URL (a link), or a
+// called flow takes longer than engine.ShortWait. In both cases we store a waits.LinkWait, which says where the run is waiting. Package
+// waits uses it to deliver the answer.
 
 // LinkHeader is the request header that carries the late-answer link in a workflow's HTTP call.
 const LinkHeader = "sidestep-answer-link"
@@ -45,7 +45,7 @@ func callerOf(log string, run flow.Run, key string) flow.Caller {
 	return caller
 }
 
-// waitNote returns the LinkWait to store so that the call's late answer is routed to the run's mailbox.
+// waitNote returns a LinkWait that says where the run will wait, so that an answer that comes later can find the run.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
 	n.HostAt(c.step)

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Calls are retried like steps, but each has its own retry state inside the run. The record's retry header (flow.Progress) only copies the
-// state of the next call due, for the retry timer and for operators.
+// This file retries a workflow's calls. Each call has its own retry state, which is saved inside the run. The state of the call that is due
+// first is also copied to the record's retry header (flow.Progress), where the retry timer and operators can see it.
 
 // tried returns the retry state of an effect.
 func (w *activation) tried(e *workflow.Effect) flow.Tried {
@@ -28,8 +28,8 @@ func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
-// intentNumber returns the number of an attempt's intent, the stored marker that keeps a call from being sent twice. Normally all attempts
-// use 0, so the server acts on at most one. If the task's Retries allow repeating the call, each attempt gets its own number.
+// intentNumber numbers the marker (intent) that is stored before an unrepeatable call is sent. Of the attempts that share a number, the
+// server acts on at most one. So all attempts normally use 0. They get different numbers only if the task's Retries allow repeats.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0
@@ -76,8 +76,8 @@ func isStoreDown(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether to retry a failed call automatically. By default, we retry only failures typical of a restarting server, and
-// leave even those to a workflow that catches them. A task's Retries setting overrides this default.
+// mayTryAgain reports whether to retry a failed call without telling the workflow. If the task sets Retries, that decides. Otherwise we
+// retry if the failure is typical of a restarting server, and the workflow has no catch block for it.
 func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
 	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // only then is it certain that the server did nothing
@@ -120,9 +120,9 @@ func (c *call) policy() egress.Policy {
 	return p
 }
 
-// isStillAtWork reports whether a 409 means that the server is still processing an earlier attempt, and since when. To tell, it keeps
-// track of attempts whose outcome is unknown. The workflow must not see such a 409: its own retry would have a new Idempotency-Key, and so
-// repeat the work.
+// isStillAtWork reports whether the server is still busy with an earlier attempt at this call, and since when. We assume so if an attempt
+// had an unknown outcome, such as a timeout, and a later attempt gets a 409. The workflow must not see that 409. It might retry with a new
+// Idempotency-Key, and the server would do the work twice.
 func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false

@@ -12,28 +12,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. Each event carries
-// its recursion depth, but a depth limit does not bound the fan-out. Nor can an event carry the total, because a run knows neither its
-// siblings nor where its events lead. So each process counts the events that recursive runs send, per workflow and incoming event. A run
-// is taken as recursive if it is deeper than the shallowest run seen. Linear recursion, and loops that start other workflows, are not
-// counted.
+// This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. Limiting the
+// recursion depth is not enough, because the runs double at each level. An event cannot carry the total number of runs either, because a
+// run knows neither its siblings nor where its events go.
+//
+// So each process counts the events that recursive runs send, per workflow and incoming event. The runs at the lowest depth seen are the
+// originals, and deeper runs count as recursive. Recursion without fan-out is not counted, nor is a loop that starts other workflows.
 
 const (
 	// MaxBreadth stops a workflow that starts itself from multiplying without end. It is how many events the recursive runs may send in
 	// total, for one incoming event.
 	MaxBreadth = 10_000
-	// breadthRow is how many recursive runs are exempt from MaxBreadth: enough for the deepest recursion without fan-out.
+	// The first breadthRow recursive runs do not count towards MaxBreadth. That covers a workflow that starts itself only once per run.
 	breadthRow = 255
 
-	// alwaysCountedDepth is the recursion depth from which a run is never treated as a root. Roots, the shallowest runs seen so far, are
-	// exempt from MaxBreadth. But after a restart or an eviction, deep runs look like roots, and could multiply again.
+	// Runs at alwaysCountedDepth or deeper are always treated as recursive. Normally we assume that the runs at the lowest depth seen are
+	// not. But a restart or an eviction erases what we have seen, and deep runs could then multiply again.
 	alwaysCountedDepth = 16
 	// breadthGeneration bounds the counter's memory to 2*breadthGeneration entries, one per runFamily. When it is full, the namespace with
 	// the most entries loses its older half.
 	breadthGeneration = 4096
 )
 
-// runFamily names the runs of one workflow that follow from one accepted event.
+// runFamily identifies all runs of one workflow that a single incoming event has caused, directly or indirectly.
 type runFamily struct{ Namespace, Entry, Workflow string }
 
 // breadthCounter counts the events sent by each runFamily. The zero value is ready to use, and it is safe for concurrent use.
@@ -53,7 +54,7 @@ type breadthCount struct {
 
 var breadthSeed = maphash.MakeSeed()
 
-// mayStart counts one event sent by a run at the given depth, and reports whether its family is still within MaxBreadth.
+// mayStart is called for each event that a run sends. It returns false once the recursive runs in f have sent more than MaxBreadth.
 func (c *breadthCounter) mayStart(f runFamily, run string, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

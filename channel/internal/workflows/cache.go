@@ -16,8 +16,8 @@ const (
 	definitionsKept = 2 << 20
 )
 
-// cache is a size-limited cache that evicts all entries of the largest namespace when it is full. Weak pointers keep an evicted
-// entry findable while it is in use, so that runs always share one Program.
+// cache is a size-limited cache. When it is full, it evicts all entries of the namespace that uses the most. An evicted value can still be
+// found through a weak pointer while someone uses it. So concurrent runs of a workflow always share one compiled Program.
 type cache[K comparable, V any] struct {
 	maxBytes int
 

@@ -72,8 +72,8 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
-			// The call cannot be made since the workflow was edited, but an earlier attempt may have succeeded. Use a LimitError, so that
-			// no catch block treats the call as failed and tries to undo its effects.
+			// The workflow was edited, and this call can no longer be retried. But an earlier attempt may have succeeded. Use a LimitError,
+			// so that no catch block assumes that the call failed and starts compensating.
 			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition {
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
@@ -203,7 +203,7 @@ func (w *activation) finishCall(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		// Report the status that the called flow raised. Keep this after nextAttempt, which would retry on a raised 503.
+		// Replace the generic 502 with the status of the called flow's error. Do so only after nextAttempt, or a 503 would cause a retry.
 		res.Status = fault.Status
 	}
 	w.recordCall(c, h, time.Since(h.Start))

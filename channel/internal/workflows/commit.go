@@ -23,7 +23,7 @@ import (
 //
 //	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> end marker --> ack the record
 //
-// recovery.go replays the tape after a crash.
+// After a crash, recovery.go replays these inputs to restore the run.
 
 // logged is the state that a running workflow needs to write its call log, from which it is replayed after a crash.
 type logged struct {
@@ -51,16 +51,16 @@ const (
 	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute lets a run that has ended be redriven from its saved state. Without this attribute, the redriven state would look like a
-// stale copy of a finished run, and be discarded.
+// endedAttribute is set on a run's saved state when the run ends, in case that state is dead-lettered and redriven. The redriven run then
+// gets a new ID in the call log. Under its old ID it is marked as finished, and would be discarded as a duplicate.
 const endedAttribute = "sidestepended"
 
 func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the ID under which the run's next calls go into the call log. A resumed run normally has that ID in its saved state
-// (its bookmark). Other runs get an ID derived from the record's name.
+// activationOf returns the ID under which the run logs its next calls. A resumed run normally finds the ID in its saved state (Bookmark). A
+// new or redriven run derives it from "record", which identifies the record that the run was read from.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -89,8 +89,8 @@ func (w *activation) openChain() {
 	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, so that it does not count as a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	// Tag the log entries with a hash of the record that this run was read from. A run that was woken from its mailbox (Lease is set) gets
-	// no tag.
+	// Tag our log entries with a hash of the input record, so that awaitRival recognizes them if the record is redelivered. A run that was
+	// woken from a wait for answers or events (Lease is set) gets no tag.
 	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil {
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
@@ -170,7 +170,7 @@ func (w *activation) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave records in the call log that the run is about to be stored. If v is MustDetour, the run is going to its mailbox.
+// commitLeave records in the call log that the run is about to be stored. MustDetour means that it will wait in the workflow's journal.
 func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
@@ -180,8 +180,8 @@ func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe schedules a cleanup to run once the outcome o is durable. The cleanup marks this activation as finished in the
-// call log, and deletes unused files.
+// markWhenSafe arranges for a cleanup after the outcome o has been stored. The cleanup writes the end marker to the call log, and deletes
+// the files that the run no longer needs.
 func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
@@ -225,9 +225,9 @@ const (
 	maxLogged = 16 << 20
 )
 
-// checkpointIsDue reports whether it is time to store the run's state, normally after the given number of checkpoint intervals. Rewriting
-// a large run that often would be costly, and its call log already protects it against a crash. So a large run waits until it has logged
-// more bytes than its own size.
+// checkpointIsDue reports whether it is time to store the run's state. Normally it is once the run has worked for "times" checkpoint
+// intervals. A large run is costly to store, and the call log already protects it against a crash. So its checkpoint is put off until the
+// data that it has logged is larger than its state.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

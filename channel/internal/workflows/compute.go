@@ -55,7 +55,7 @@ func (c *computer) compute(f func()) {
 	}
 }
 
-// computeLong is like compute, but f may yield its turn to other runs.
+// computeLong is like compute, but f can pause to let other runs use the CPU.
 func (c *computer) computeLong(f func(leaveCPU)) {
 	if c.suspect != nil {
 		c.suspect.computeLong(f)
@@ -64,8 +64,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause lets other runs use the CPU, and returns when there is memory for this run to continue, or when ctx ends. It first charges the
-// run's memory to the budget, which is the only limit on the memory of paused runs.
+// pause interrupts a long computation to let other runs use the CPU. It returns when there is enough memory to continue, or ctx ends. It
+// charges the run's memory to the budget first, because nothing else limits how much memory paused runs hold.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -148,7 +148,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
-	// Identify a woken run by its mailbox and wake count, because the record that wakes it may vary.
+	// The name must survive a crash, but a different record may wake the run next time. So use the run's own key and its wake count.
 	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil {
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}

@@ -15,9 +15,9 @@ import (
 //	              '-- workflow 2: w4          workflow that has used the least, then to the run that has waited longest.
 //	namespace b ----- workflow 3: w5
 //
-// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so being idle earns no credit. Most long computations
-// yield periodically. Two spare slots keep those that do not yield from blocking small workflows: one is reserved for a workflow
-// with no running turn, and one for a namespace with no running turn.
+// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so an idle workflow cannot save up CPU time. Most long
+// computations pause regularly, but some do not, and those could occupy every slot. So there are two spare slots: one for a workflow that
+// has nothing running, and one for a namespace that has nothing running.
 //
 // The queue has no goroutine of its own: ending a turn starts the next ones.
 
@@ -51,8 +51,8 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	// floor keeps an idle child account from saving up CPU time: when the child becomes active again, its usage is raised to floor. The
-	// value is the highest usage with which any child has started a turn.
+	// floor keeps a workflow or namespace from saving up CPU time while it is idle. It is the highest usage that any child account had when
+	// it was given the CPU. When an idle child becomes active again, its usage is raised to floor.
 	floor time.Duration
 	crowd int // number of children at which the idle ones are pruned
 }

@@ -18,14 +18,14 @@ import (
 // This file detects an event whose processing crashes the process, to prevent a crash loop. A panic can be recovered, but running
 // out of memory, a stack overflow, or a kill by the liveness probe cannot.
 //
-// Normal work writes nothing. Work that a crashed process may have been running is a suspect, and each of its computations does this:
+// Normally nothing is recorded. After a crash, any work that may have been running is a suspect. Whenever a suspect uses the CPU:
 //
 //	raise the crash count --> compute --> lower it again
 //	'------------------ no other run computes ---------'
 //
-// The count is kept in a note (a small object in the payload store). Only a crash during the suspect's own computation raises it,
-// never a crash during a call. At MaxCrashes the work is rejected. The count is reset once the work gets past the computation
-// that crashed, so unrelated kills that happen to hit a healthy run do not add up.
+// If the process dies in the middle, the count stays raised. A crash while the suspect only waits for a call is not counted. The count is
+// kept in a small object in the payload store, called a note. At MaxCrashes the work is rejected. The count is reset once the work gets
+// past the computation that crashed, so that unrelated kills do not add up against a healthy run.
 //
 // # Decisions
 //
@@ -59,10 +59,11 @@ const (
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// After a crash, the first records of each log are suspected of having caused it. Records whose acks were lost may push the culprit
-	// further back, so all records that arrive within suspectPeriod are suspected too.
+	// After a crash, the culprit is usually among the first records that a log delivers. But finished records whose acks were lost may be
+	// redelivered ahead of it. So we also suspect every record that arrives within suspectPeriod of the first.
 	suspectPeriod = 5 * time.Second
-	// maxAlone limits how many computations run one at a time to find the cause of a crash. Runs with a crash on record are exempt.
+	// To find the cause of a crash, a suspected run computes while all other runs wait. That is slow, so it is done for only maxAlone
+	// computations. A run that is known to have been computing during a crash always computes alone.
 	maxAlone = 64
 	// suspectResetAfter is the quiet time after which a count of suspected work (suspectStreak) is reset to zero.
 	suspectResetAfter = time.Minute
@@ -245,16 +246,16 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying sets whether the run is replaying its call log. We count a run's computations to tell when it has passed the point where it
-// crashed. Those of a replay are not counted, because the replay can grow with each crash, which would look like progress.
+// setReplaying sets whether the run is replaying its call log. A run is cleared of blame once it gets past the computation that crashed,
+// which we tell by counting computations. A replay can get longer with each crash, so counting it would fake progress.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	s.replays = is
 }
 
-// compute runs f when the work gets its turn on the CPU. It records a provisional crash before f and removes the record
-// afterwards, so the record remains only if f really crashes.
+// compute waits for the CPU and runs f. A crashing process cannot record its own crash, so compute raises the stored crash count before f,
+// and lowers it again if f returns.
 func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
 // computeLong is like compute, but f may yield the CPU. A crash during a yield is not counted, since other runs are computing then.
@@ -298,8 +299,8 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	})
 }
 
-// revertNote takes back the crash that is counted in advance of each computation. Real crashes stay counted until the work passes the
-// point of the crash.
+// revertNote lowers the stored crash count again after a computation that did not crash. If the work has now got past the computation that
+// crashed earlier, it deletes the count altogether.
 func (s *crashSuspect) revertNote() (err error) {
 	var text []byte
 	if s.computed < s.diedAt {

@@ -52,9 +52,9 @@ func (w *activation) keepsInput() bool {
 	return workflow.KeepsInput(w.definition)
 }
 
-// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. On false, the run must wait for
-// space. Waiting moves the run to a new record, which cuts it off from its logged call results. So a run that may have made calls before a
-// crash never waits.
+// reserveFiles reserves payload store space for a new run's files, assuming that each is as large as the input. It returns false if the run
+// must wait for space. A run that may have begun before a crash never waits. To wait, it would be stored as a new record, and could then no
+// longer find its earlier results in the call log.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -96,8 +96,9 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 		return taken.file, nil
 	}
 	store := w.files()
-	// Normally wait until the quota has room for the input. A run that may already have started must not wait. Nor may a nested run with
-	// an uncompressed input: the calling flow may be holding the quota until this run answers, which would deadlock.
+	// If the namespace is over its storage quota, the run normally waits. A run that may already have started does not (see reserveFiles).
+	// A run that another flow called could deadlock, because that flow may hold the space until it gets the answer. So such a run waits
+	// only if its input has to be decompressed.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -126,7 +127,8 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 		return answer, nil
 	}
 	p, err := w.files().Payload(f, true)
-	// Have the file deleted along with the answer. That is unsafe after a crash, as an earlier answer may use the same file.
+	// Let the answer own the file, so that both are deleted together. Skip this during crash recovery: an answer that was sent before the
+	// crash may still need the file.
 	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering {
 		p = own
 	}
@@ -146,15 +148,16 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		// Use the answer's own Payload value. Forwarding the answer marks that value as in use, and the code below then keeps the file.
+		// The answer carries one of the run's files, which must survive if the answer is forwarded. Forwarding marks the answer's Payload
+		// value as in use, so the cleanup below must check that very value.
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
-		// A cancellation deletes the files listed in the run's stored state. That list is out of date by now, so clear it.
+		// The cleanup below deletes the run's current files. Keep the cancellation from also using the outdated list in the stored run.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
-	// Allow the input's payload to be deleted. After a redelivery it is normally kept, because an earlier delivery may have forwarded it.
-	// Here the call log proves that this did not happen.
+	// The payload of a redelivered input is normally not deleted, because an earlier delivery may have passed it on. Here the call log
+	// shows that it was not passed on, so allow the deletion.
 	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
 		w.Chain().OwnsInput = true
 	}

@@ -60,8 +60,8 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep adds the latest history step to the next write of the call log, so that crash recovery can restore the step. Steps for task
-// starts and signals do not need this, because recovery recreates them.
+// tapeStep copies the newest history entry into the call log's next write, so that the entry survives a crash. This is not needed for task
+// starts, or for answers and events that woke the run. Crash recovery recreates those entries.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
@@ -80,7 +80,7 @@ func (w *activation) recordFiles(o *engine.Outcome) {
 	w.page.SetFiles(w.files().ForHistory(w.run.Files(), o.Verdict == engine.Answered || o.Verdict == engine.Cancelled, passedOn))
 }
 
-// flushPage makes the history durable before the run is stored. If it returns false, the task must end with flow.GivenBack.
+// flushPage saves the run's history before the run is stored. On false, the caller must leave the record unacked (flow.GivenBack).
 func (w *activation) flushPage() bool {
 	return w.page == nil || !w.page.MustFlush() || w.writer.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
@@ -110,8 +110,8 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Add the response here only if the call failed or was abandoned. This step gets copied to the call log, which already holds a
-			// successful response. So recordAnswer adds a successful one below, after the copy is made.
+			// Leave out a successful response for now. tapeStep copies this history entry to the call log, which would then hold the
+			// response twice. recordAnswer adds it afterwards.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}

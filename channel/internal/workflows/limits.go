@@ -41,9 +41,8 @@ type limitedCall struct {
 	fresh  bool // activation.refresh has already checked the call for stale timestamps
 }
 
-// queueOf returns the limiter queue in which a call waits. The task and its target may both have a limit, but a call waits in only one
-// queue. A target's per-key limit comes first, and then the task's limit. A target's overall limit comes last, because the Sender enforces
-// it anyway.
+// queueOf picks the one limiter queue in which a call waits, since several limits may apply. It picks the target's per-key limit if there
+// is one, else the task's limit, else the target's overall limit. The Sender enforces the overall limit in any case.
 func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
@@ -86,7 +85,8 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// refresh reports whether a call's timestamps went stale while it waited for a limit. If so, advance the run to rebuild the call.
+// refresh checks the calls that have waited for a rate or concurrency limit, and reports whether any contains an outdated timestamp. If so,
+// the caller must advance the run, which rebuilds those calls.
 func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	for _, e := range ready {
 		if c := w.limited.calls[e]; c != nil && !c.fresh {
@@ -96,8 +96,8 @@ func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	return stale
 }
 
-// enqueue updates the run's places in the rate and concurrency limiters. Calls that are no longer wanted give up their permits. Calls that
-// still need a permit are queued here only if the run stays in memory ("busy").
+// enqueue tells the rate and concurrency limiters what the run needs now. It releases the permits of calls that are no longer wanted. If
+// other calls keep the run in memory (busy), it queues the calls that lack a permit. Otherwise they are queued when the run is stored.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -133,8 +133,8 @@ func (w *activation) givePermit(c *call) {
 	}
 }
 
-// boundSlotWait sets a timeout on req's wait for a free concurrency slot at its server. A call that has already queued for a rate limit's
-// permit gets no timeout, and waits until shutdown. Such calls are few, and a timeout would send them back to that queue.
+// boundSlotWait limits how long req may wait if its server has too many requests in flight. A call that holds a limiter's permit may wait
+// until shutdown, because after a timeout it would have to queue for the permit again. Such calls are few.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)

@@ -31,14 +31,13 @@ type runMemory struct {
 const (
 	// textCopies is how many copies of a large input or answer are in memory while it is read.
 	textCopies = 2
-	// unchargedData is the size below which data is not charged, to avoid taking the budget's lock.
+	// Data smaller than unchargedData bytes does not count against the memory budget. This saves taking the budget's lock.
 	unchargedData = 32 << 10
-	// shortText is the longest text, in bytes, that is decoded without reserving memory. Decoding inflates data, but a text this short
-	// still ends up near unchargedData at worst.
+	// A text of up to shortText bytes is decoded without reserving memory. Even at worst, its decoded size is near unchargedData.
 	shortText = 1 << 10
 )
 
-// memoryAt returns the memory of the task's run at the workflow s.
+// memoryAt returns the task's runMemory for workflow s, creating it if needed.
 func (t runTask) memoryAt(s *flow.Step) *runMemory {
 	m, _ := (*t.budget.Workspace()).(*runMemory)
 	if m == nil || m.Step != s.UID {

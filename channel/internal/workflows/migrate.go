@@ -143,8 +143,7 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			// Drop what the migration does not need. The event would use memory, and a set Key would make the search look up the run's
-			// callback deadlines.
+			// Clear the fields that we do not need. This frees the event's memory, and saves the search a lookup of callback deadlines.
 			r.Event, r.Key = nil, ""
 			return true
 		},

@@ -61,7 +61,7 @@ func (w *activation) move(definition string, how workflow.Move) error {
 	return err
 }
 
-// moveAgain replays a migration that move wrote to the call log.
+// moveAgain repeats a run's migration during crash recovery. The argument is the call log entry that move wrote.
 func (w *activation) moveAgain(note []byte) error {
 	var m tapedMove
 	if err := json.Unmarshal(note, &m); err != nil {
@@ -78,7 +78,7 @@ func moveOf(m *runs.Migration) workflow.Move {
 	return workflow.Move{At: m.Time, Renames: m.Renames, Waiting: true}
 }
 
-// learnMigration reloads the migrations if this process does not yet know the migration that the run was woken for.
+// learnMigration handles a run that was woken to be migrated. If this process does not know that migration yet, it reloads the list.
 func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
 	if slices.ContainsFunc(t.rt.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
 		return nil
@@ -91,8 +91,8 @@ func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Pie
 
 func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
 
-// A migration saves the definition that runs will switch to, because the workflow may change again before they wake. The copy must last
-// long, and the payload store keeps metadata objects beyond a day only if they are small. So it is saved in signed pieces of
+// A run migrates only when it wakes, and the workflow may have been edited again by then. So a migration saves a copy of its target
+// definition in the payload store. The store deletes large metadata objects after a day, so the copy is split into signed pieces of
 // definitionPiece bytes.
 const (
 	definitionPiece = 15 << 10

@@ -28,7 +28,7 @@ func (w *activation) noteFailure(o *engine.Outcome) {
 
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
-// isStale reports whether the event in signal had already expired when the run failed. The redriven run must ignore such an event.
+// isStale reports whether a redriven run must ignore an event that was kept for it, because the event expired before the run failed.
 func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
 	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)

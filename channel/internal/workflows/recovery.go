@@ -22,8 +22,8 @@ import (
 // before any call is made, and the run restarts with a replay.
 
 const (
-	// rivalTimeout applies when two tasks hold the same run. If the active task logs nothing for this long, the other takes over. A task
-	// doubles its timeout each time it loses the run, so that the two cannot keep interrupting each other's slow call.
+	// Two tasks can end up with copies of the same run. One executes it, and the other takes over if nothing is logged for rivalTimeout. A
+	// task doubles its timeout whenever the run is taken from it. Otherwise the two could interrupt each other's slow call forever.
 	rivalTimeout = 5 * time.Second
 )
 
@@ -33,8 +33,8 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		// This run may have crashed a process. Crashes are tracked by counting the run's computations (see crashwatch.go), so the run must
-		// take the same path after every restart. Always start with a replay.
+		// This run may have crashed a process. crashwatch.go numbers the run's computations to recognize the one that crashed. Always start
+		// with a replay, so that the numbering is the same after every restart.
 		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
@@ -64,8 +64,7 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	// Entries in the call log do not prove that the run is unfinished: a stale process may have written them after the run ended
-	// elsewhere. So check before continuing.
+	// The run looks unfinished, but it may have ended elsewhere. A process that was frozen could have written these entries afterwards.
 	if o := w.checkHold(); o.Verdict != engine.Undecided {
 		return o
 	}
@@ -80,8 +79,8 @@ func (w *activation) recover() engine.Outcome {
 	return r.endAgain()
 }
 
-// awaitRival waits while another task is executing the same run, as shown by recent entries in the call log. Entries written for our own
-// record do not count. That record was redelivered to us, so their writer has lost it.
+// awaitRival waits while another task is executing the same run, as recent entries in the call log show. It need not wait if that task was
+// processing the same input record as we are. The broker has redelivered the record to us, so that task no longer owns it.
 func (w *activation) awaitRival() error {
 	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
@@ -118,8 +117,8 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// maxGathered is how many bytes of the call log are replayed in one batch. After a crash, each batch costs two writes to the payload
-// store, which detect whether it crashes the process again (see crashwatch.go).
+// maxGathered is how many bytes of the call log are replayed in one batch. Batching matters because, after a crash, crashwatch.go writes to
+// the payload store before and after each computation.
 const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
@@ -133,8 +132,8 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition makes the replay use the definition that the run started with, in case the workflow was edited since. That definition
-// is named in a header of the run's first write to the call log. Pass that write; it is returned without the header.
+// restoreDefinition switches the replay to the definition that the run started with, in case the workflow was edited since. It takes the
+// run's first write to the call log, whose header identifies that definition. It returns the data after the header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -189,8 +188,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain handles a replayed run that had already finished, or begun to wait, before the crash. We cannot tell whether that result was
-// stored, so it is produced again. If this duplicates the run, the copy that continues first wins and the other is discarded.
+// endAgain handles a replay that shows that the run had already finished, or begun to wait, when the process crashed. The run's answer or
+// state may not have been stored, so we store it again. If that leaves two copies of the run, the first to continue wins.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -208,8 +207,8 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	// The run was waiting for answers or events, and a duplicate of the run may have consumed them. Store the run, but wake it at once, so
-	// that it checks the call log again.
+	// The run was about to wait for answers or events. Another copy of the run may already have received them, and this copy would wait in
+	// vain. So store it with an immediate wake-up, which makes it check the call log again.
 	case r.left == noteParked:
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
@@ -226,7 +225,7 @@ func (w *activation) endAsCopy() engine.Outcome {
 	return engine.EndAs(flow.Repeated)
 }
 
-// returnSignals hands back the answers and events that this duplicate run took, for the surviving copy. It reports success.
+// returnSignals puts back the answers and events that woke this run, so that another copy of the run can get them. It reports success.
 func (w *activation) returnSignals() bool {
 	for attempt := 1; ; attempt++ {
 		err := waits.ReturnSignals(w.Input().Lease, w.step)

@@ -204,8 +204,9 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check keeps a workflow run's private state from reaching an ordinary step s that has replaced the workflow. It fails such a run, and
-// returns Undecided for any other event. A run from another channel is let through, because s may be its dead letter sink.
+// Check handles stored runs that are left over after an edit replaced their workflow with the ordinary step s. It fails them, because their
+// private state must not be sent to s. It returns Undecided for all other events. That includes runs from other channels, because s may be
+// their dead letter sink.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}

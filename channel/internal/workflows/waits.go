@@ -21,8 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run that waits for an answer or an event is parked in its mailbox, in the workflow's journal (see join/runs.go). While any
-// such wait is open, the run also spends its sleeps and retry delays there, so that it misses no signal.
+// A run that waits for an answer or event (a signal) is stored in the workflow's journal under its own key, its mailbox (see join/runs.go).
+// If the run has to sleep or delay a retry while it expects a signal, it waits there too, so that the signal finds it.
 //
 //	activation --park--> mailbox --a signal, or its time--> Wake: the run gets its signals --> the next activation
 //
@@ -78,8 +78,8 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	// Keep the wait's original start time, but only if the deadline is still ahead. An overdue wait gets a grace period that grows with
-	// the wait's length, so backdating it would delay the wake-up.
+	// Keep the time at which the wait first began, unless the deadline has passed. In that case the journal grants extra time in proportion
+	// to the wait's length, so an earlier start would delay the wake-up.
 	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}
@@ -91,7 +91,7 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 // Recipient returns the waits.Recipient through which task t receives mailbox contents.
 func (rt *Runtime) Recipient(t Task, b TaskBudget) waits.Recipient { return runTask{t, b, rt} }
 
-// Wake gives a stored run its signals.
+// Wake hands a stored run the answers and events that have arrived for it. See waits.Recipient.
 func (t runTask) Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome {
 	switch woken, err := t.withSignals(s, run, signals); {
 	case t.Context().Err() != nil:
@@ -117,7 +117,7 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	// Set the run's next call log ID before adding the signals. The ID must be the same after a crash, when the signals may be different.
+	// Choose the run's ID in the call log before adding the answers and events. After a crash they may differ, but the ID must not.
 	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e)))))
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {
@@ -189,8 +189,8 @@ func (w *activation) trackLink(key join.Key) {
 	w.run.Note(noteLink, []byte(key.String()))
 }
 
-// trackInterruptedLinks tracks the links of calls that a crash has interrupted. The run may never repeat such a call, for example
-// if another branch wins, and its link would then stay open.
+// trackInterruptedLinks finds the callback URLs of the calls that were in flight during a crash, so that they get closed eventually.
+// Without this, a URL would stay open if the run never repeats its call, for example because another branch wins.
 func (w *activation) trackInterruptedLinks(effects []*workflow.Effect) {
 	for _, e := range effects {
 		if e.AnswersWithin == 0 || w.rt.Claims == nil {

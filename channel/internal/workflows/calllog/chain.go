@@ -12,15 +12,15 @@ import (
 )
 
 var (
-	// ErrOvertaken means that another task continued the activation. The caller must not act on the data it tried to append.
+	// ErrOvertaken means that another task is executing the same run, and wrote first. The caller must not act on what it tried to append.
 	ErrOvertaken = errors.New("the run has gone on elsewhere")
-	// ErrDone means that the activation's outcome is already stored, so the caller's record is no longer needed.
+	// ErrDone means that this part of the run was already executed, and its outcome stored. The caller can drop its copy of the run.
 	ErrDone = errors.New("the run is past this record")
 
 	errNotShown = fmt.Errorf("the call log does not show an entry yet: %w", backend.ErrUnavailable)
 )
 
-// Chain is one task's view of the entries of one activation. It is not safe for concurrent use.
+// Chain lets a task write and read the log entries that one run makes between two checkpoints. It is not safe for concurrent use.
 type Chain struct {
 	Log *Log
 	Activation
@@ -96,7 +96,7 @@ func (c *Chain) Append(ctx context.Context, data []byte) error {
 	return nil
 }
 
-// unread returns the entries after the last entry that the task knows.
+// unread locates the run's entries that come after the last entry that c has read or written.
 func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	err = c.Log.do(ctx, nil, func(x *index) error {
 		links = x.chain(c.Activation, c.last)
@@ -105,7 +105,7 @@ func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	return links, err
 }
 
-// Latest returns the Holder and the write time of the activation's latest entry. Both are zero if c has no unread entries.
+// Latest returns who wrote the chain's newest entry (see Holder), and when. Both are zero if c has already seen all entries.
 func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
@@ -153,7 +153,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	}
 }
 
-// fetch reads the entry for links[0], and the entries for the following links if they are nearby in the log.
+// fetch reads from the log the entries that the links point to. It always reads the first, but may stop early if the rest are far away.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
 	const maxSkipped = 8 // stop after this many records without a match
 	skipped, bytes := 0, 0
@@ -172,13 +172,13 @@ func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err e
 	return entries, err
 }
 
-// Finish writes a marker that says that activation s has ended. The marker is kept at least until the workflow has acked all
-// records that were due by the given time.
+// Finish writes a marker that says that activation s has ended, so that a redelivered copy of the run is not executed again. The marker is
+// kept as long as the workflow has an unacked record that was ready for delivery at the time "due".
 func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {
 	return l.do(ctx, &entry{flags: isMarker, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
 }
 
-// sharing caches the key of the text that this process most recently stored with Share.
+// sharing remembers the last text that Share stored, so that it is not written again for every run.
 type sharing struct {
 	turn chan struct{}
 	name string
@@ -186,8 +186,8 @@ type sharing struct {
 	at   time.Time
 }
 
-// Share stores one copy of a text that many runs need, identified by a unique name. Call it just before c's first Append; the text then
-// lasts as long as c's entries.
+// Share stores a text that many runs need, such as the workflow's definition, so that they do not each log a copy. The name must identify
+// the text. Call Share just before c's first Append. The text is then kept as long as c's entries.
 func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key, error) {
 	s := &c.Log.sharing
 	s.turn <- struct{}{}
@@ -195,8 +195,8 @@ func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key
 	if s.name == name && time.Since(s.at) < gap/2 {
 		return s.key, nil
 	}
-	// The text is split into entries according to maxRecordBytes. Include that limit in the key, so that differently split copies do not
-	// mix.
+	// A long text is split into entries to fit maxRecordBytes. Include that limit in the key, so that processes with different limits do
+	// not mix up their pieces.
 	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes))
 	if err := c.sharedChain(key).Append(ctx, text()); err != nil {
 		return key, err

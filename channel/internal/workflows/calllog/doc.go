@@ -7,8 +7,8 @@
 //	a1 <- a2 <- b3 <- b4        process b has taken over after a2
 //	       ^--------------- a3  process a wakes up: its entry comes too late, and it does not act on it
 //
-// A writer therefore needs no lease: it reads the log up to its own entry before it acts. A marker records that an activation's
-// outcome is stored elsewhere. It makes the activation's entries obsolete, and stops any stale copy of the run.
+// So writers need no lock. A writer appends its entry, reads the log up to that entry, and acts only if it has won. Once the run's result
+// or next checkpoint is stored, an end marker is written. The marker makes the chain obsolete, and stops outdated copies of the run.
 //
 //	entry.go  the stored format
 //	index.go  the winning entries and their positions

@@ -6,7 +6,7 @@ import (
 	"iter"
 )
 
-// Key names a run, or a shared text.
+// Key is a hash that identifies a run, or a text stored with Chain.Share.
 type Key [16]byte
 
 func KeyOf(texts ...string) Key {
@@ -28,8 +28,8 @@ type flags byte
 
 const (
 	isMarker flags = 1 << iota
-	// isCopy marks an entry that Trim copied to the end of the log. The earlier of two competing entries normally wins, but a copy has
-	// already won.
+	// isCopy marks an entry that Trim copied to the end of the log. If two entries have the same predecessor, the earlier one normally
+	// wins. A copy wins wherever it is, because Trim copies only winners.
 	isCopy
 	// isShared marks an entry of a text stored by Chain.Share. Such entries belong to no run, so finishing a run does not remove them.
 	isShared
@@ -38,13 +38,12 @@ const (
 	endsWrite
 )
 
-// entry is an element of a chain, or a marker that ends an activation. Times are in Unix milliseconds.
+// entry is one item in the call log: either data that a run appended, or an end marker written by Finish. Times are Unix milliseconds.
 type entry struct {
 	flags flags
 	Activation
 	at int64
-	// due is set only in an end marker, and decides how long the marker is kept: until the workflow has acked all records that were due by
-	// that time.
+	// due is set only in an end marker, and decides how long the marker is kept. See Log.Finish.
 	due int64
 
 	id, after uint64 // after is the predecessor's id, or 0 for the first entry

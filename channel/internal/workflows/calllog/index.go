@@ -15,7 +15,7 @@ type index struct {
 	bytes int
 }
 
-// run holds the chains of one run's unfinished activations.
+// run indexes the log entries of one workflow run, except those that an end marker has made obsolete.
 type run struct {
 	next        map[slot]link
 	first, last int64 // times of the oldest and newest entries
@@ -36,7 +36,7 @@ type link struct {
 	in         *backend.Position
 }
 
-// marker records the latest finished activation of a run.
+// marker is the index's copy of a run's newest end marker (see Log.Finish).
 type marker struct {
 	number  uint32
 	at, due int64
@@ -97,7 +97,7 @@ func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	return l, has
 }
 
-// chain returns, in order, the entries of an activation's chain that follow the entry with the given ID.
+// chain locates the entries of activation s that follow the entry with the given ID, in order.
 func (x *index) chain(s Activation, id uint64) (links []link) {
 	for l, has := x.after(s, id); has && len(links) < len(x.runs[s.Run].next); l, has = x.after(s, l.id) {
 		links = append(links, l)

@@ -14,8 +14,8 @@ import (
 const (
 	// Linger is the minimum time that an activation's end marker is kept, so that slow readers and redelivered runs still find it.
 	Linger = time.Minute
-	// gap is the longest safe pause between reads of the log, as end markers are trimmed after Linger. The other half allows for clock
-	// skew.
+	// gap is how long a process may go without reading the log. After that it could miss an end marker, because markers may be trimmed
+	// after Linger. Using only half of Linger allows for clock skew.
 	gap = Linger / 2
 	// recordBytes bounds a record, so that a large result holds up other runs only briefly.
 	recordBytes = 512 << 10
@@ -175,8 +175,9 @@ func (l *Log) isInStep() bool {
 	return false
 }
 
-// MayHaveMissed reports whether another process may have finished a run without this process noticing. That is possible after a long
-// freeze or disconnection, because the log's end markers expire. Pass the earliest time at which the caller's work could have started.
+// MayHaveMissed reports whether this process recently stopped reading the log for a long time, as in a freeze or disconnection. Another
+// process may have finished the caller's run meanwhile, and the marker that says so may have expired unread. Pass the earliest time at
+// which the caller's work could have started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

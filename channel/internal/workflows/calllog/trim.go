@@ -19,34 +19,32 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// maxIdleMarks is the number of end markers above which Trim keeps reading even an idle log. If the log went unread, the next run
-	// would have to reread all the markers.
+	// Trim normally stops reading an idle log, and the next run then has to rebuild the index. With more than maxIdleMarks end markers that
+	// would be slow, so Trim keeps reading.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
-	// Remember is how long we remember that a run has ended, if it was stored and resumed along the way. A frozen process may thaw and
-	// store a stale copy of such a run. The end marker stops that copy, so it must outlast the freeze.
+	// Remember is how long an end marker is kept if its run was resumed from a checkpoint. A process that was frozen may come back and
+	// store an outdated copy of such a run. Only the marker keeps that copy from executing, so it must outlast the freeze.
 	Remember = time.Hour
-	// maxMarks limits the end markers in one log. Above it, markers are dropped after Linger even if they would normally be kept
-	// longer.
+	// maxMarks limits the end markers in one log. A log that has more drops its markers early, as soon as Linger has passed.
 	maxMarks = 200_000
-	// sharedMarks limits the end markers of all workflows combined. Small namespaces get an extra reserve (see budget.Usage).
+	// sharedMarks limits the end markers in all call logs together. Namespaces with few markers may exceed it (see budget.Usage).
 	sharedMarks = 1_000_000
 )
 
 // trimming is the state kept between calls to Trim. Only Trim's caller may access it.
 type trimming struct {
 	last, running time.Time // when Trim last read the log, and since when it has been running regularly
-	// front is where the log ended at the previous Trim. The next Trim goes no further, because most records newer than that are still in
-	// use.
+	// front is where the log ended at the previous Trim. Trim acks only up to there, because newer records are mostly still needed.
 	front   backend.Position
 	marks   int  // number of markers at the start of the last Trim
 	crowded bool // the namespace has more than its share of sharedMarks
 }
 
-// ShareMarks keeps the end markers of all call logs within the limit sharedMarks. If a namespace has more than its share, the next Trim of
-// its logs drops markers early. ShareMarks must not run during a Trim.
+// ShareMarks divides the overall limit on end markers (sharedMarks) among the namespaces. If a namespace has too many markers, its logs
+// drop them early at their next Trim. ShareMarks must not run during a Trim.
 func ShareMarks(logs []*Log) {
 	var marks budget.Usage
 	for _, l := range logs {
@@ -108,7 +106,7 @@ func (l *Log) locked(f func(*index)) {
 	f(&l.x)
 }
 
-// expire drops the markers and entries that no unacked record can need. oldestDue is the result of Config.OldestDue.
+// expire drops old markers and entries from the index, once no redelivered run can need them. oldestDue comes from Config.OldestDue.
 func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 	old := now.Add(-Linger).UnixMilli()
 	settled := old
@@ -150,7 +148,7 @@ func isUpTo(p, front backend.Position) bool {
 
 var errPastFront = errors.New("the front is settled")
 
-// plan lists the live markers and entries that must be copied forward before their records are acked.
+// plan lists what is still needed from the records that Trim is about to ack. Trim first copies these items to the end of the log.
 type plan struct {
 	marks []entry
 	links map[linkName]int64 // write time of each live entry
@@ -214,7 +212,7 @@ func (l *Log) ackUpTo(ctx context.Context, front backend.Position) error {
 	return err
 }
 
-// take returns copies of a record's live entries, and removes them from the plan.
+// take returns the entries of a record that the plan wants copied. It crosses them off, so that each is copied only once.
 func (p *plan) take(record []byte) (copies []entry) {
 	for e := range entriesOf(record) {
 		if at, needed := p.links[linkName{e.Activation, e.id}]; needed {

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run's files are kept alive in the same way as an event's payload. The sweeper spares an expired payload as long as a record from
-// before the expiry is unacked. So it is enough to renew the files each time the run is stored.
+// A run's files expire unless they are renewed, like any payload. It is enough to renew them whenever the run is stored, however long it
+// then waits. The payload store does not delete an expired file while a record written before the expiry is still unacked.
 
 // Renew extends the life of files that expire soon, and re-signs all files with the current key. It returns the run with its next
 // renewal time set. After an error it still returns the run, with the renewal due immediately.
@@ -29,7 +29,7 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 		claim, lost := s.claimOf(f)
 		if lost != nil {
 			_, header, _ := strings.Cut(f.Claim, " ")
-			// The claim may be signed with a key that this process lacks. Try to keep the file anyway, in case the key is restored.
+			// The file's reference may be signed with a key that this process lacks. Try to keep the file, in case the key is restored.
 			_ = s.Claims.Room().RenewOfOtherKey(ctx, header)
 			continue
 		}
@@ -67,8 +67,9 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 // maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
-// ForHistory lists the files that may be deleted when a finished run is erased, and counts the others. The list includes files for which
-// signed URLs were issued. It excludes the run's output ("passedOn", or nil), which another flow may still need.
+// ForHistory tells the run's history which files to delete if the run is erased. It lists the files that only this run needs, even those
+// with signed URLs. Other files are only counted: all files of an unfinished run, shared files, and the run's output (passedOn, which may
+// be nil), which another flow may still need.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {
@@ -118,7 +119,7 @@ func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event
 	if at, _ := strconv.ParseInt(due, 10, 64); time.Now().Unix() < at {
 		return run, nil
 	}
-	// Do not check the run's signature: each file's claim is signed separately, and renewing only delays deletion.
+	// There is no need to verify the run's signature. Each file reference has its own signature, and renewing only delays deletion.
 	files, err := filesOf(ctx, run)
 	if len(files) == 0 {
 		return run, err

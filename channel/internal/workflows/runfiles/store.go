@@ -46,12 +46,12 @@ func (s Store) Usable() error {
 	return nil
 }
 
-// filesBeyondQuota is how many files a run may create regardless of the quota. Accepted runs must be able to finish, or a full
-// namespace would stay full. The limit keeps a loop from filling the store.
+// filesBeyondQuota is how many files a run may create even if its namespace is over quota. Runs free their files only when they end, so
+// blocking them would keep the namespace full forever. The number is small, so that a loop cannot fill the store.
 const filesBeyondQuota = 16
 
-// inputQuotas is the factor by which a namespace may exceed its quota to store a run's input as a file. Compressed inputs that are still
-// queued can fill the quota, and without this headroom none of them could be decompressed.
+// A namespace may use up to inputQuotas times its quota when a run's input is stored as a file. Otherwise a backlog of compressed inputs
+// could fill the quota, and leave no space to decompress any of them.
 const inputQuotas = 2
 
 // Admit returns a *workflow.Error if a run that has the given number of files may not create another.

@@ -18,7 +18,7 @@ import (
 //	catalog   when a group becomes idle, every 5 minutes while it is busy,
 //	          and when a leader retires            used if the commit has expired
 //
-// Both cover only acked records, so a stale position can repeat records, but never skip any.
+// The commit and the catalog's copy both list only acked records. An outdated one can cause redeliveries, but never skips a record.
 
 const kindPosition = "position"
 
@@ -54,7 +54,7 @@ func (k *catalog) savedOf(id string) []savedPosition {
 	return k.saved[id]
 }
 
-// restore fills in the positions of the missing partitions from the copies saved in the catalog.
+// restore is the fallback for partitions that have no committed offset in Kafka. It reads their offsets from the backup in the catalog.
 func (b *Backend) restore(ctx context.Context, g *groupEntry, at []position, missing map[int32]bool) error {
 	if len(missing) == 0 {
 		return nil
@@ -88,7 +88,7 @@ func (a *assigner) toSave() (at []savedPosition) {
 	return at
 }
 
-// save writes the positions to the catalog if they have changed. An outgoing leader calls it before the next one starts.
+// save backs up the group's offsets in the catalog, if they have changed. A group leader also calls it before handing over.
 func (a *assigner) save(ctx context.Context) {
 	g := a.group
 	g.mu.Lock()

@@ -9,15 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log has an ordinary catalog entry, which also names the log incarnation and the group that own it:
+// A side log has an ordinary catalog entry, which also holds the unique IDs of its main log and its consumer group:
 //
 //	log default/greet-0        incarnation i1
 //	group 6ba7b810             of i1, id g1
 //	log default/greet-0//...   of i1, id g1     <- exists as long as both do
 //
-// The record that deletes the log or the group therefore also deletes its side logs, even if that record comes from a release
-// without side logs. The deleting process cleans up the leftover topics and entries. If it does not, the next process that checks
-// for orphans does.
+// So deleting the main log or the group from the catalog implicitly deletes its side logs. This works even for an old release that knows
+// nothing of side logs. The deleting process then removes their topics and entries. If it fails to, another process does so later.
 
 var _ backend.SideFinder = (*Backend)(nil)
 
@@ -76,7 +75,7 @@ func (b *Backend) ownerOf(name string) (*owner, error) {
 	return o, nil
 }
 
-// ownGroup returns the group that a side log is named for, or "" for any other log.
+// ownGroup returns the consumer group that is part of a side log's name. It returns "" for a main log or a partition.
 func (e *logEntry) ownGroup() string {
 	if _, group, _, _ := backend.ParseSideLog(string(e.Name)); !backend.IsPartition(string(e.Name)) {
 		return group
@@ -198,8 +197,8 @@ func (k *catalog) orphans(incarnation string) (all []*logEntry) {
 	return all
 }
 
-// removeOrphans deletes side logs whose owner is gone. Several processes may do so at once. The catalog entry is removed last, so
-// that another process can finish if this one dies.
+// removeOrphans deletes the side logs whose main log or consumer group was deleted. Several processes may run it at once. Each catalog
+// entry is removed last, so that another process can finish the job if this one dies.
 func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	if len(b.catalog.orphans(incarnation)) == 0 {
 		return nil
@@ -215,8 +214,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. A new orphan is spared until the next call,
-// because another process may be about to attach it to a recreated log.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. A side log must be an orphan in two calls in a
+// row, because another process may be recreating its main log and about to reattach it.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -256,8 +255,8 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes a group's side logs explicitly. Deleting the group removes only the side logs that carry its ID, and those created
-// before the group do not.
+// deleteSidesOf deletes a group's side logs one by one. Deleting the group is not enough: a side log that was created before the group does
+// not know the group's ID, and would survive.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// makers tracks the processes that are creating topics. Processes that start together need the same thousands of topics, and
-// would flood the broker if each created and polled them all. So only the process whose claim won creates a topic, and the others
-// wait until the catalog marks the log as made:
+// makers tracks the processes that are creating topics. Processes that start together need the same thousands of topics, and would flood
+// the broker if each created and polled them all. So the first process to write a log's catalog entry (its claim) creates the topic. The
+// others wait until the catalog marks the log as made:
 //
 //	A  claim ----> topic made ----> "made"
 //	B  finds A's claim ....................> goes on
 //	C  finds A's claim ...> A is not heard of for AckWait: makes the topic, "made"
 //
-// Every record that A writes to the catalog shows that A is alive, and A keeps writing while the topics are created. A process
-// that has written nothing since we connected may be long dead, so we do not wait for it.
+// The waiting processes judge by the creator's catalog writes whether it is alive; it keeps writing while it creates topics. If it has
+// written nothing since we connected, it may be long dead, so we do not wait for it.
 type makers struct {
 	heard   map[string]time.Time     // when a process last wrote to the catalog; nil until the catalog has been read once
 	waiting map[string]chan struct{} // keyed by log name; closed after the log's next change
@@ -54,8 +54,8 @@ func (k *catalog) wakeWaiters() {
 	k.makers.changed = nil
 }
 
-// watch helps to wait for another process to create a log. It returns the log's catalog entry (or nil), when that process was last active,
-// and a channel that closes when the entry changes.
+// watch is for waiting while another process creates a log. It returns the log's catalog entry (or nil), the time of the creator's last
+// write to the catalog, and a channel that closes when the entry changes.
 func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

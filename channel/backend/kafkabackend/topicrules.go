@@ -64,7 +64,7 @@ const (
 	tombstoneRetention = 24 * time.Hour
 )
 
-// catalogRules returns the rules of the catalog topic.
+// catalogRules returns the topic settings that the catalog topic must have.
 func catalogRules() []rule {
 	return []rule{
 		{name: "cleanup.policy", want: "compact", enough: exactly("compact")},

@@ -32,7 +32,7 @@ type Store struct {
 	changed chan struct{}            // closed and replaced whenever waiters should look for a record again
 	resting map[*subscription]func() // pending wake callbacks from Rest
 
-	// These fields track simulated data loss (Store.Empty): the number of wipes so far, and which wipe removed each log.
+	// lives counts the calls of Store.Empty, which simulates data loss. lost maps a log's name to the number of the call that wiped it.
 	lives int
 	lost  map[string]int
 
@@ -41,7 +41,7 @@ type Store struct {
 }
 
 type log struct {
-	// While DeleteIf blocks writes to the log, "fence" is that call's nonzero ID. The IDs come from the counter "fences".
+	// fence is the ID of the DeleteIf call that is blocking writes to the log, or 0. fences is the counter that issues these IDs.
 	fence, fences int
 
 	name        string

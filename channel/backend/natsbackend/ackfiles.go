@@ -49,8 +49,8 @@ type ackFile struct {
 	name  string
 	began time.Time
 	file  *os.File // nil unless open for writing
-	// last holds each consumer's highest ack in this file, until the server has processed that ack. The file is needed while any entry
-	// remains.
+	// last maps each consumer to the highest sequence acked in this file. An entry is removed once the server has processed that ack. The
+	// file must be kept until the map is empty.
 	last map[string]uint64
 }
 

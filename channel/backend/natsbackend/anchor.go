@@ -23,8 +23,8 @@ const (
 	ttlHeader      = "Nats-TTL"
 )
 
-// use counts the bytes published to the stream, and requests a dummy message when one is due. Dummy messages keep the server's current
-// file from emptying, which would be slow.
+// use counts the bytes published to the stream, and requests a dummy message when one is due. Without dummy messages, the server would
+// delete and recreate its current file whenever all records in it are acked, which is slow.
 func (s *shard) use(size int) {
 	n := s.used.Add(int64(size))
 	if n > int64(size) && n < anchorBytes {
@@ -74,11 +74,11 @@ func (s *shard) anchor() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// Create a consumer for the dummy messages, once. With limits retention we must not: none is needed, and other processes take this
-	// consumer as a sign that an older release is running (olderprocesses.go).
+	// Create a consumer for the dummy messages, once. Skip this if we remove acked records ourselves. The consumer is then unnecessary, and
+	// other processes would conclude from it that an older release is running (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Set the "consumer exists" flag first. If the new consumer is deleted at once, watchDeletions clears the flag, and we must not
-		// overwrite that.
+		// Mark the consumer as existing before we create it. If someone deletes it right away, watchDeletions clears the mark. Setting the
+		// mark afterwards could undo that.
 		s.anchorable.Store(life)
 		// With interest retention, JetStream would drop the dummy message at once if no consumer matched its subject.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)

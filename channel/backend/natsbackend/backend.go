@@ -322,12 +322,12 @@ func (b *Backend) disconnected(err error) {
 func (b *Backend) reconnected() {
 	b.publisher.connected()
 	b.config.Logger.Info("JetStream connection is back", "server", b.nc.ConnectedServerName())
-	// Pull requests sent while we were disconnected may be lost, so reset the subscriptions once more.
+	// Pull requests sent while we were disconnected may be lost, so make every subscription send new ones.
 	b.eachMember((*member).reconnected)
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)
 	b.spawn(func() {
-		// We may have reconnected to a different server, or to one that lost data. Recheck the catalog first, and then the server itself.
+		// This may be a different server, or one that has lost its data. Check that our catalog is still there, and then run checkServer.
 		for attempts := 0; ; attempts++ {
 			err := b.catalog.renew(b.ctx)
 			if err == nil {

@@ -13,7 +13,7 @@ const (
 	maxPublishDelay = 25 * time.Millisecond
 	// maxAckDelay limits how long an ack waits for more acks. If the process dies meanwhile, the record is delivered again.
 	maxAckDelay = 10 * time.Millisecond
-	// Delayed acks keep their records in the subscriber's window, so they may fill only 1/delayedAckShare of it.
+	// A subscriber may have only so many unacked records. Records whose acks we delay may use up 1/delayedAckShare of that limit.
 	delayedAckShare = 8
 )
 
@@ -48,8 +48,8 @@ func (p *publishBatches) await() (done func()) {
 	return func() { close(confirmed) }
 }
 
-// settleInBatch is like settle, but waits briefly for the acks of the member's other records. Side logs and ordered logs are
-// acked at once, because their readers act on which records are left. m.mu must be held.
+// settleInBatch acks a record after a short delay, so that several acks go out together. Acks for side logs and ordered logs are never
+// delayed, because their readers rely on knowing which records are still unacked. m.mu must be held.
 func (m *member) settleInBatch(h *holding) {
 	if m.b.config.Replicas == 1 || m.entry.Of != "" || m.order != nil {
 		m.settle(h)

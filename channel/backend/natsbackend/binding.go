@@ -34,8 +34,7 @@ const wireOverhead = 4096
 // maxHeaders is the maximum size in bytes of record headers sent as NATS headers. JetStream allows 64 KiB, including the message ID.
 const maxHeaders = 48 << 10
 
-// appendMessage appends r to dst as a NATS message, headers first, and also returns the headers' length. The argument i is the log's
-// unique ID.
+// appendMessage encodes a record of log i as a NATS message, and appends it to dst. It also returns the size of the leading header block.
 func appendMessage(dst []byte, i backend.Incarnation, r *backend.Record) (message []byte, headers int) {
 	bound := expressible(r)
 	if !bound && r.Dedup == "" {

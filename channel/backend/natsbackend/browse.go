@@ -38,8 +38,8 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	// A workflow reads its log of call results after every write, so try to save the catalog request by using the cached entry. Finding
-	// any record proves that the cached log still exists.
+	// A workflow reads its log of call results after every write, so this must be fast. Try the cached catalog entry first, to save a
+	// request. If we find any record, the log still exists and the cached entry was valid.
 	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
 		shown := false
 		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
@@ -73,7 +73,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if b.late.has(e.Incarnation, name) {
 		return nil
 	}
-	// Copy the acks before reading the ack floor, because each is forgotten as soon as the floor passes it.
+	// We remember our own acks only until the server's ack floor covers them. Copy them before reading the floor, or we could miss some.
 	acks := b.shards[e.shard].trim.acksOf(name)
 	i, err := b.groupInfo(ctx, &e, name, group)
 	if err != nil {
@@ -132,8 +132,8 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit 
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	// Discard all results after the first "no record". The requests ran in parallel, so a record may have been stored there since, and
-	// using later results would skip it.
+	// Stop at the first request that found nothing. The requests ran in parallel with publishes. If the request for 42 found nothing but
+	// the one for 43 found a record, 42 may exist by now, and we must not skip it.
 	records := found[:0]
 	for _, d := range found {
 		if d == nil {

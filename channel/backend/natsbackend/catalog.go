@@ -50,7 +50,7 @@ type entry struct {
 	Incarnation backend.Incarnation `json:"incarnation"`
 	Ordered     bool                `json:"ordered,omitempty"`
 	State       state               `json:"state"`
-	// Unfenced saves the log's previous State while DeleteIf blocks writes, to be restored if the deletion is aborted.
+	// Unfenced is the State that the log had before DeleteIf blocked writes. It is restored if DeleteIf keeps the log.
 	Unfenced state `json:"unfenced,omitempty"`
 	// Of identifies the main log that this side log belongs to. It is empty for a main log.
 	Of backend.Incarnation `json:"of,omitempty"`
@@ -115,7 +115,7 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 		Replicas:          c.replicas,
 	}
 	if c.maxBytes > 0 {
-		// When the stream is full, reject new entries instead of evicting the entries of existing logs.
+		// When the stream is full, reject writes. By default NATS would drop the oldest messages, which describe existing logs.
 		config.MaxBytes, config.Discard = c.maxBytes, jetstream.DiscardNew
 	}
 	s, err := catalogStream(ctx, c.js, c.names, config, c.ownStore)
@@ -210,8 +210,8 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
-	// Check the log's "lost" flag before the read as well as after it. A concurrent EnsureLog may clear the flag just after the read has
-	// found nothing.
+	// If the server has lost the log, we must return ErrLost and not ErrNotFound. Check for that before the read too: EnsureLog may
+	// recreate the log and clear its "lost" flag just after our read has found nothing.
 	wasLost := c.isLost(log)
 	e, err := c.read(ctx, log)
 	if err != nil {
@@ -386,8 +386,8 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease, or stops waiting for it. In the second case it remembers when the other process's lease should expire, so
-// that our next attempt does not restart the wait.
+// release gives up the lease. If we were only waiting for another process's lease to expire, release saves the expected expiry time, so
+// that our next attempt need not wait a full TTL again.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

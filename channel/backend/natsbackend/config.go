@@ -61,7 +61,8 @@ type Config struct {
 	// storage limit, and allow $JS.API.INFO requests. Config.Server implies this setting.
 	AccountLimits bool
 	// OwnStore means that Sidestep deployed the NATS server. The backend then reserves some storage for events in flight, and never lowers
-	// a stream's replica count. It also announces each new consumer to the stream's replicas, so that they keep that consumer's records.
+	// a stream's replica count. It also tells a stream's replicas about each new consumer, because a replica drops records for which it
+	// knows no consumer.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

@@ -12,15 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The server confirms a record that matches no consumer, and then drops it. A log must therefore reject records while one of its
-// consumers is lost, for example after "nats consumer rm". DeleteGroup writes a note to the catalog, so that an intended deletion
-// can be distinguished from a loss:
+// Someone may delete one of our consumers, for example with "nats consumer rm". The server would still confirm publishes, but drop the
+// records that no consumer wants. So Publish must fail while a consumer is missing. To tell such a loss from an intended deletion,
+// DeleteGroup leaves a note in the catalog:
 //
 //	the server announces a deletion --> doubt --> Publish looks for the consumer before it sends
 //	a member or Lag misses its consumer -------------> missing, with a note: ErrNotFound
 //	                                                   missing, without:     ErrLost, until EnsureLog has made it
 //
-// Nobody else can reach an embedded server, so none of this applies there.
+// An embedded server needs none of this, because no outside client can connect to it and delete a consumer.
 
 // deletions is the subject on which the broker announces deleted consumers.
 const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
@@ -28,8 +28,8 @@ const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 // knownConsumers maps the consumers that this process has seen to their groups, which their hashed names do not reveal.
 type knownConsumers struct {
 	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
-	// strangers counts deletion notices for consumers that this process does not know. It lets sawConsumer detect a deletion that raced
-	// with a lookup. Writes require mu.
+	// strangers counts the server's "consumer deleted" notices for consumers that we do not know yet. Such a notice may be about a consumer
+	// that we are just looking up; see sawConsumer. Writes require mu.
 	strangers atomic.Uint64
 
 	mu      sync.Mutex
@@ -44,8 +44,8 @@ type knownConsumer struct {
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer records that the server has confirmed a consumer's existence. A deletion may have raced with that query. To detect this,
-// pass the count of unmatched deletion notices from before the query. If the count has changed, the consumer is checked again.
+// sawConsumer starts tracking a consumer that a query has just found. The consumer may have been deleted since, and we would have ignored
+// the notice. So pass the value that knownConsumers.strangers had before the query. If it has changed, the consumer is checked again.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -72,8 +72,8 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt makes Publish check that a consumer still exists. Pass lost=true if the consumer is known to be deleted. It returns true for the
-// first call with lost=true, so that the caller logs the deletion once.
+// doubt flags a consumer as possibly deleted, so that the next Publish checks whether it exists. Pass lost=true if the deletion is certain.
+// Only the first such call returns true, so that the caller logs the deletion once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -89,7 +89,7 @@ func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	return news
 }
 
-// trust clears a consumer's "possibly deleted" flag after a check has found the consumer. A flag set during that check stays.
+// trust clears a consumer's "possibly deleted" flag after a check found the consumer, unless it was flagged again during the check.
 func (k *knownConsumers) trust(found *knownConsumer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,8 +142,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if someone deleted one of the log's consumers directly in NATS. A side log's own consumer is simply
-// recreated.
+// checkConsumers returns ErrLost if someone deleted one of the log's consumers directly in NATS. As an exception, it recreates the consumer
+// of the group that a side log belongs to.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil
@@ -226,7 +226,7 @@ func (b *Backend) noteDeletion(ctx context.Context, name string) error {
 	return err
 }
 
-// dropDeletionNote removes the catalog's record that a consumer was deleted on purpose. It is called before a consumer is created.
+// dropDeletionNote removes a consumer's "deleted on purpose" marker from the catalog, before the consumer is created again.
 func (b *Backend) dropDeletionNote(ctx context.Context, name string) error {
 	if b.config.Server != nil {
 		return nil

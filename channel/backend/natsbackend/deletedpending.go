@@ -7,12 +7,12 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// This file works around a bug in nats-server 2.11: if an election loses the ack of a deleted record, the record stays pending forever. An
-// ordered log would then stall, waiting for its redelivery. We cannot ask which record is pending. So after a timeout, we ack every
-// sequence number up to the last delivery at which this log has no stored record.
+// This file works around a bug in nats-server 2.11. If we delete a record and its ack is lost in an election, the server counts the record
+// as unacked forever. An ordered log then stalls, waiting for a redelivery that never comes. The server cannot tell us which record it is.
+// So after a timeout we go through the sequence numbers up to the last delivery, and ack each one that is not a stored record of this log.
 
-// maxBlindAcks limits the acks sent in one round of the search for deleted records. The search acks every sequence number between two
-// surviving records. There can be many, because other logs share the stream.
+// maxBlindAcks limits the acks sent by one call of deletedSearch.advance. It acks every sequence number in the gaps between a log's stored
+// records. The gaps can be huge, because other logs share the stream.
 const maxBlindAcks = 16 << 10
 
 // deletedSearch looks for records that were deleted from the stream while a consumer still awaits their acks, and acks them. It scans
@@ -23,8 +23,8 @@ type deletedSearch struct {
 	done  uint64    // the sequence that the scan has reached
 }
 
-// advance continues the search for a short time, acking sequence numbers at which this log has no stored record. It first allows
-// 1.5*AckWait for normal redeliveries.
+// advance runs the next part of the search: it acks the sequence numbers that are not stored records of this log. It does nothing for the
+// first 1.5*AckWait, because the missing records may still be redelivered normally.
 func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) {
 	m := d.m
 	if !m.b.config.trims() || time.Since(d.since) < 3*m.b.config.AckWait/2 {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// A side log's subscriber deletes each record before acking it, because Browse lists every stored record as unacked. With "limits"
-// retention, JetStream keeps acked records, and our own purge can be stuck behind one dead letter for days. If the process dies before the
-// deletion, the record is redelivered.
+// Browse treats every record stored in a side log as unacked, so acked records must disappear promptly. With limits retention, JetStream
+// keeps them. Our periodic purge does not help either, because one unacked dead letter can block it for days. So a side log's subscriber
+// deletes each record itself, and then acks it. If the process dies before the deletion, the record is redelivered.
 
 // A server drops all its queued API requests once there are 10,000, so a process sends few deletions at a time.
 const (
@@ -105,9 +105,9 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf asks the server which of the records still exist, and returns their sequence numbers. After data loss, a number may belong
-// to a different record. To save requests, it skips the check for records stored up to a second before a confirmed one: no cluster loses
-// data and recovers that fast.
+// sequencesOf returns the sequence numbers of those records that still exist. It must ask the server, because a stream that has lost data
+// reuses sequence numbers. To save requests, finding one record also vouches for the records stored in the second before it: no cluster
+// loses data and recovers within a second.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

@@ -8,10 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// diskInterval is how often free space is measured. disk.reserve must absorb the writes between two measurements.
+// diskInterval is how often free space is measured. disk.reserve must be larger than what can be written in this time.
 const diskInterval = 250 * time.Millisecond
 
-// maxReserve is the disk space, in bytes, kept free so that accepted events can finish. A small disk reserves a tenth of its size.
+// maxReserve is the free space, in bytes, at which we reject new events so that those in flight can finish. A small disk uses 10% instead.
 const maxReserve = 64 << 20
 
 // disk tracks the free space of an embedded server. After one failed write the server accepts nothing until it is restarted, so

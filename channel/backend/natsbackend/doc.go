@@ -12,13 +12,15 @@
 // The wire type passes header blocks through the client library as payload. The dialer type opens the library's connections, and
 // rereads the secret and certificate files each time.
 //
+// The catalog is a stream that lists the logs. A shard is a stream that holds the records of many logs. A member is an open subscription.
+//
 // Where to look:
 //
 //   - publishing: publish.go; encoding a record as a message: binding.go, packed.go
 //   - delivery: subscription.go implements backend.Subscription, pulls.go requests records, ordered.go elects the leader of an
 //     ordered log, giving.go forwards a record to another group member, members.go tracks the members
-//   - creating, sealing and deleting logs and groups: catalog.go, logs.go, groups.go, shard.go; fences: remover.go; consumers
-//     that are created lazily: lategroups.go; counting unacked records: lag.go
+//   - creating, sealing and deleting logs and groups: catalog.go, logs.go, groups.go, shard.go; deleting only if empty: remover.go;
+//     consumers that are created lazily: lategroups.go; counting unacked records: lag.go
 //   - replicated streams: why and when they use limits retention: retention.go, olderprocesses.go; removing their acked records:
 //     trim.go, deletions.go, skipped.go
 //   - connections and authentication: dial.go, credentials.go
@@ -30,9 +32,9 @@
 // Close waits for the goroutines below. The client library's own goroutines end with its connection.
 //
 //   - hand routes messages to members, and tick maintains their unacked records and pull requests.
-//   - anchor publishes anchor messages to active streams.
+//   - anchor publishes short-lived dummy messages to active streams (anchor.go says why).
 //   - watchStoreDisk detects a full store, watchQuotas exceeded quotas, and watchLosses a purged catalog or lost consumers.
-//   - watchRetention converts replicated streams, and trim purges them.
+//   - watchRetention switches the retention policy of replicated streams, and trim removes their acked records.
 //   - order.run runs once for each member of an ordered log.
 //   - Short-lived goroutines change subjects, delete records, wait for a large-record slot, or check that a consumer exists.
 //
@@ -49,9 +51,9 @@
 //   - A deleted log keeps a catalog entry for an hour, because an erased entry could reappear after the server is killed.
 //   - After a server loses its data, consumers are recreated before the catalog entry, so no record is stored before its groups
 //     exist. In a cluster the catalog must first be missing for 3 s, because a new leader may not know all streams yet.
-//   - The server may wrongly mark a stream's last message as deleted, which no client can see. Filler messages (anchor.go)
-//     protect new records. An external server can still lose a record from an earlier build, if killed before it compacts the
-//     mark away.
+//   - The server may wrongly mark a stream's last message as deleted, which no client can see. We append dummy messages (anchor.go), so
+//     that the last message is not a record. A record stored by an earlier Sidestep build may already be marked. An external server
+//     loses that record if it is killed before compaction removes the mark.
 //   - Servers before 2.11 ignore the TTL of leases, so a process takes over a lease that it has seen unrenewed for a full TTL.
 //   - A leader's pull requests expire after half the lease TTL. Otherwise a hung process with an open connection would keep
 //     receiving the redelivered records.

@@ -17,8 +17,8 @@ import (
 //	                                    |
 //	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
 //
-// A slow server causes delays and errors, but never changes the creation time. For clusters, see foundedAt. Each process
-// recreates the logs that it needs. If another process was first, this process only adds the missing groups.
+// We detect the loss by the catalog's creation time (for clusters, see foundedAt), so a server that is merely slow cannot cause a false
+// alarm. Each process then recreates the logs that it needs. If a log has already been recreated, it only adds the missing groups.
 
 // electionTime is how long to wait before recreating a catalog that seems to be missing. A cluster's newly elected leader may not know all
 // streams yet.
@@ -64,8 +64,9 @@ func (c *catalog) renew(ctx context.Context) error {
 	return nil
 }
 
-// foundedAt returns when a replicated catalog was created, to detect a recreated one. It uses the timestamp of a write-once entry. The
-// stream's own creation time can differ between NATS nodes, if two processes created the stream at once.
+// foundedAt returns when a replicated catalog was created, so that we can tell if it was lost and recreated. The stream's creation time is
+// unreliable: it can differ between NATS nodes if two processes created the stream at once. So we use the timestamp of the catalog's
+// "stream count" entry, which is never updated.
 func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil

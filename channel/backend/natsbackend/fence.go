@@ -9,14 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A node that wakes from a freeze answers reads from its old state until it learns that it is no longer the leader. It may report
-// a log as missing or empty although the log has records by now. A fenced read prevents this: the reader first writes a message,
-// which needs a quorum, and accepts only an answer that includes this message.
+// A NATS node that was frozen may still believe that it is the leader, and answer reads from outdated state. It may then report a log as
+// missing or empty although the log has records. To rule that out, we first write a message, which needs a quorum. We then trust only an
+// answer that includes this message. This is called a fenced read.
 
 // stepDownPause is the delay before a possibly stale read is repeated. It lets a former leader notice that it was replaced.
 const stepDownPause = time.Second
 
-// needsFence reports whether a "log is empty" result must be double-checked to rule out a stale replica.
+// needsFence reports whether to double-check an answer that the log is empty, because an outdated NATS node may have given it.
 func (b *Backend) needsFence(ctx context.Context, log string) bool {
 	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && backend.MustConfirmEmpty(ctx, log)
 }

@@ -30,7 +30,7 @@ type giving struct {
 	members map[string]*member // keyed by member address
 }
 
-// takeGiven subscribes to records forwarded by other members, and sends a probe to test that the account permits forwarding.
+// takeGiven starts listening for records that other subscribers forward to us. It sends itself a message to test the NATS permissions.
 func (b *Backend) takeGiven() {
 	g := &b.giving
 	g.once.Do(func() {

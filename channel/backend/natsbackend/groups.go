@@ -60,8 +60,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// Create the missing stream by adding a harmless subject, the one for dummy messages. Adding the log's own subject could reopen a
-		// log whose writes DeleteIf has blocked.
+		// The stream does not exist yet. Adding any subject creates it, so add the subject for dummy messages. Do not add the log's own
+		// subject: DeleteIf may have removed it to block writes.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}

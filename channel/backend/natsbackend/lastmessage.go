@@ -20,8 +20,7 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is the timeout for the dummy message that a publisher appends after its last record. If none has followed by then, we assume
-// that the publisher died.
+// abandoned is how long we wait for the dummy message that should follow a stream's last record. After that, we assume its publisher died.
 const abandoned = 10 * time.Second
 
 // secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.
@@ -58,15 +57,16 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// Skip the workaround where the bug cannot lose the last message. An embedded server's files are repaired before it starts, and
-	// servers without TTL support predate the bug.
+	// Copy the last message only if it is at risk. It is safe in memory, on an embedded server (we repair its files at startup), and on a
+	// server without TTL support (which predates the bug). If it is recent, its publisher will still append a dummy message.
 	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}
 	return s.copyLastMessage(ctx, stream, state.LastSeq)
 }
 
-// copyLastMessage republishes the stream's last message if it is a record: the server may have wrongly marked it as deleted on disk.
+// copyLastMessage publishes a copy of the stream's last message, if that is a record. A server bug may have marked the original as deleted
+// on disk, and it would then vanish in a crash.
 func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, sequence uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()
@@ -88,7 +88,7 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 		}
 	}
 	maps.DeleteFunc(m.Header, func(name string, _ []string) bool { return isBrokerHeader(name) })
-	// The message ID deduplicates the copies made by processes that connect at the same time.
+	// Several processes may copy this record at once. They all use the same message ID, so the server stores only one copy.
 	id := jetstream.WithMsgID(fmt.Sprintf("copy of %d", sequence))
 	_, err = s.b.js.PublishMsg(ctx, &nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}, id)
 	if errors.Is(err, jetstream.ErrNoStreamResponse) {

@@ -56,7 +56,7 @@ func newLateLogs() *lateLogs {
 // appliesTo reports whether the log's subject and consumers are created lazily. It returns false for a nil receiver.
 func (l *lateLogs) appliesTo(e *entry) bool { return l != nil && !e.Ordered && e.Of == "" }
 
-// note starts tracking a live log, or updates its quiet flag.
+// note starts tracking a log, if needed, and records whether the log expects few records (backend.Log.Quiet).
 func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -66,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a lazily created log expects few records (Log.Quiet). Without Config.LateGroups, the receiver is nil and only
-// quiet logs are created lazily, so the result is true.
+// isQuiet reports whether a lazily created log expects few records (Log.Quiet). A nil receiver returns true: Config.LateGroups is then off,
+// so Log.Quiet is the only reason to create a log lazily.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true

@@ -80,8 +80,9 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	return e.Incarnation, err
 }
 
-// addSubject makes a new log accept records, by adding its subject to the stream. It checks for a concurrent deletion only for side logs
-// and recently deleted names. Checking every log would slow down startup, which creates thousands.
+// addSubject makes a new log accept records, by adding its subject to the stream. Another process may be deleting the log meanwhile.
+// Checking for that would slow down startup, which creates thousands of logs. So we check only side logs, and logs that reuse the name of a
+// recently deleted log.
 func (b *Backend) addSubject(ctx context.Context, e entry) error {
 	if e.Of == "" && !e.reused {
 		return b.shards[e.shard].add(ctx, e.subject)
@@ -143,8 +144,8 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog implements DeleteLog. For a side log, pass the main log's unique ID to avoid deleting the side log of a newer log with the
-// same name.
+// deleteLog implements DeleteLog. If a main log's unique ID is given, it deletes the named side log only if it belongs to that main log.
+// This protects the side logs of a main log that was recreated under the same name.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)

@@ -60,8 +60,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote initializes the catalog entry that says how long to expect processes of an older release. If streams exist without this
-// entry, an older release created them. We then expect such processes for another b.olderHold().
+// ensureOlderNote creates the catalog entry that says until when an older release may be running. If the entry is missing but streams
+// exist, an older release must have created them. We then assume that it keeps running for another b.olderHold().
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -83,9 +83,9 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder looks for running processes of an older release, and records them in the catalog. Active ones give themselves away by a
-// consumer that only they create. Idle ones matter only before a stream's retention changes. Pass pending=true then, to search the
-// server's connection list too.
+// findOlder checks whether an older release is still running, and if so records that in the catalog. It looks for a consumer that only
+// older releases create, which misses idle processes. Before changing a stream's retention, pass pending=true to find those too, in the
+// server's list of connections.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())
@@ -98,8 +98,8 @@ func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.S
 		if err == nil {
 			err = b.expectOlder(ctx, b.olderHold())
 		}
-		// Only older releases create this consumer. Delete it: if it comes back, one is still running. Leave a new consumer alone, so that
-		// the older process need not recreate it constantly.
+		// The older process that created this consumer may have exited. To find out, delete the consumer: a running process recreates it.
+		// Wait until the consumer has reached some age, so that this does not happen constantly.
 		if err == nil && anchor.TimeStamp.Sub(anchor.Created) > b.olderHold()/2 {
 			err = b.js.DeleteConsumer(ctx, i.Config.Name, anchorConsumer)
 		}

@@ -32,8 +32,8 @@ type order struct {
 	last uint64
 	// counted is recovery's latest tally of the group's unacked records: how many we have, and how many are missing. Guarded by member.mu.
 	counted recordCount
-	// changes is incremented on each delivery or suspected loss. Recovery uses it to notice that the broker's unacked count became
-	// outdated during the query.
+	// changes counts deliveries and suspected losses. A new leader reads it before and after asking the broker how many records are
+	// unacked. If it has changed, the answer may be out of date.
 	changes atomic.Uint64
 	wakeup  chan struct{}
 	share   share
@@ -43,8 +43,8 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount tracks a new leader's recovery of the group's unacked records, up to the sequence upTo. It counts the records that the
-// leader has received, and the records that are still missing.
+// recordCount is a new leader's progress in collecting the group's unacked records. Of those up to the sequence upTo, it counts how many
+// have arrived (held) and how many have not (missing).
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -90,7 +90,8 @@ func (m *member) Term() (term uint64, known bool) {
 // mayDeliver reports whether this member holds the lease and has finished recovery, so that its records are in log order.
 func (o *order) mayDeliver() bool { return o.phase.Load() == delivering && o.leads() }
 
-// arrived checks a delivery for a sequence gap, and reports whether the member should keep it. m.mu must be held.
+// arrived reports whether to keep a delivered record, which only the leader may do. If a gap in the delivery numbers shows that an earlier
+// delivery was lost, it starts a recovery. m.mu must be held.
 func (o *order) arrived(meta metadata) bool {
 	if p := o.phase.Load(); p == waiting || p == yielding {
 		return false
@@ -219,8 +220,8 @@ func (o *order) recover() bool {
 		}
 		missing := o.countMissing(i.NumAckPending, i.Delivered)
 		if missing == 0 {
-			// NATS may have forgotten some unacked records, and left them out of its count. For a side log, read such records directly from the
-			// stream; see skipped.go.
+			// By the broker's count we have all unacked records, but a NATS bug can make it forget some (see skipped.go). In a side log, we
+			// can find those by reading the stream directly.
 			if o.m.deletions != nil && o.m.adopt(o.ctx, i, i.Delivered.Stream, func() bool { return !o.lease.isHalfOver() || o.renew() }) != nil {
 				return false
 			}
@@ -229,8 +230,8 @@ func (o *order) recover() bool {
 			}
 			missing = 1
 		}
-		// Old servers may wait forever for the ack of a deleted record, so find and ack such records. Do not risk that on newer servers: a
-		// failed read is reported as "no message", so a stored record can look deleted.
+		// Old servers may wait forever for the ack of a deleted record, so find such records and ack them. Skip this on newer servers,
+		// because it is risky: a failed read is reported as "no message", so we could ack a record that still exists.
 		if isBefore(o.m.b.nc.ConnectedServerVersion(), 2, 15, 0) {
 			search.advance(o.ctx, i)
 		}
@@ -243,17 +244,17 @@ func (o *order) recover() bool {
 	return false
 }
 
-// countMissing returns how many of the group's unacked records a new leader has not received yet. Pass the broker's unacked count and
-// last delivery.
+// countMissing returns how many of the group's unacked records a new leader has yet to receive. The arguments come from the consumer's
+// info: NumAckPending and Delivered.
 func (o *order) countMissing(pending int, last jetstream.SequenceInfo) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// If the number of missing records fell by more than we received, the previous leader must have acked some late. We may have buffered
-	// copies of those, and counting them would end recovery too early. So nack the whole buffer: only records that are still unacked come
-	// back.
+	// Suppose 5 records were missing and 2 have arrived, but now only 1 is missing. Then the previous leader has acked 2 records late. Our
+	// buffer may contain copies of those, and counting them would end recovery too early. So nack the whole buffer: the broker redelivers
+	// only the records that are really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -262,8 +263,8 @@ func (o *order) countMissing(pending int, last jetstream.SequenceInfo) int {
 	return max(0, pending-held)
 }
 
-// complete ends a recovery that misses no record, and reports whether it could. Pass the broker's last delivery, and the value of
-// o.changes from before the broker was asked.
+// complete sorts the recovered records and starts delivering them. Call it when the broker's count shows that none is missing. Pass the
+// value that o.changes had before you asked the broker. complete returns false if the count may be out of date.
 func (o *order) complete(last jetstream.SequenceInfo, changes uint64) bool {
 	m := o.m
 	m.mu.Lock()
@@ -284,9 +285,9 @@ func (o *order) complete(last jetstream.SequenceInfo, changes uint64) bool {
 	return true
 }
 
-// holds counts our unacked records up to the given sequence, for comparison with the broker's count. Records from an earlier term as
-// leader do not count, as another subscriber may have them now. Nor do records being deleted, which the broker may have dropped. The
-// caller must hold m.mu.
+// holds counts our unacked records up to the given sequence, for comparison with the broker's count. It skips records that we received
+// before losing the lease, because another subscriber may have them now. It also skips records that we are deleting, because the broker may
+// no longer count them. The caller must hold m.mu.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {

@@ -14,21 +14,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// This file implements Config.OwnStore, which is set when the NATS server is Sidestep's own store.
+// This file has the extra behavior for NATS servers that Sidestep itself deploys (Config.OwnStore).
 
 const (
-	// maxStoreReserve is the space on each disk reserved for events already in a flow. A small disk reserves a tenth instead.
+	// maxStoreReserve is how many bytes per disk we keep free so that events in flight can finish. A small disk keeps 10% instead.
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is how long after a consumer's creation other processes also announce it to the stream's replicas, in case its creator
-	// failed to. See markConsumer.
+	// A process may create a consumer but fail to announce it to the stream's replicas (see markConsumer). So other processes announce the
+	// consumer too, while it is younger than markedWithin.
 	markedWithin = 10 * time.Minute
 )
 
 var errStoreFull = fmt.Errorf("the disk of the store has room only for events that are under way: %w", backend.ErrFull)
 
-// storeReserve returns how many bytes of the account's limit are reserved for events already in a flow.
+// storeReserve returns how many bytes of the NATS account's storage limit we keep free so that events in flight can finish.
 func (b *Backend) storeReserve(limit int64) int64 {
 	if !b.config.OwnStore {
 		return 0
@@ -72,15 +72,15 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		// Go on without the marker if the store is full, because only this consumer's acks can free space. The marker only protects new
-		// records, and a full store accepts none.
+		// A full store must not keep the consumer from starting, because we need its acks to free space. Skipping the marker is safe: it
+		// only protects new records, and a full store accepts none.
 		return nil
 	}
 	return err
 }
 
-// replicasOf returns how many replicas a stream should have; pass nil for a new stream. The configured number can be out of date, because
-// a NATS cluster that Sidestep deploys gains replicas automatically.
+// replicasOf returns how many replicas a stream should have; pass nil for a new stream. A single NATS server that Sidestep deployed may
+// have grown into a cluster since we read our Config. In that case the existing streams tell the right number.
 func (b *Backend) replicasOf(ctx context.Context, stream jetstream.Stream) (_ int, err error) {
 	if !b.config.OwnStore || b.config.Replicas > 1 {
 		return b.config.Replicas, nil

@@ -87,7 +87,7 @@ func (b *Backend) publishUncached(ctx context.Context, log string, r *backend.Re
 	if e.State == sealed {
 		return fmt.Errorf("publish to log %q: %w", log, backend.ErrSealed)
 	}
-	// Add the log's subject to its stream, in case the process that created the log died before doing so.
+	// The stream may lack the log's subject, for example because the log's creator died halfway. Add it now.
 	if err := b.shards[e.shard].addLate(ctx, e); err != nil {
 		return fmt.Errorf("publish to log %q: %w", log, err)
 	}
@@ -157,8 +157,8 @@ type publisher struct {
 	err     error // set when closed
 }
 
-// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send on the
-// channel "answered". That rules out a second, late send, so the struct can be pooled.
+// pending is a publish that awaits its confirmation. These structs are pooled, so a late answer must never reach a reused one. Therefore
+// only the goroutine that removes the struct from publisher.waiting may send on its channel.
 type pending struct {
 	answered chan error // capacity 1
 	timer    *time.Timer
@@ -203,8 +203,8 @@ func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) err
 	return p.wait(ctx, n, w, e)
 }
 
-// reply returns the reply subject for publish number n. The subject also carries the headers' length down to our connection wrapper
-// (wire.go), which must split headers from payload.
+// reply returns the reply subject for publish number n. We hand headers and payload to the NATS client as one block, and our connection
+// wrapper (wire.go) must split them again. So the length of the headers is appended to the subject.
 func (p *publisher) reply(n uint64, headers int) string {
 	var buf [64]byte
 	r := strconv.AppendUint(append(buf[:0], p.inbox...), n, 36)

@@ -20,7 +20,7 @@ const (
 	pullSilence   = 2*pullHeartbeat + 5*time.Second
 	// pullEnding is how long after the end of a request its last records may still arrive.
 	pullEnding = 2 * time.Second
-	// pullLargeExpires is the expiry of a request for a large record. It is short because the record is known to be waiting.
+	// pullLargeExpires is the timeout of a pull request for an oversized record. It can be short, because the record is already stored.
 	pullLargeExpires = time.Second
 	// pullPause is the delay before a failed pull request is retried.
 	pullPause = 250 * time.Millisecond
@@ -34,7 +34,7 @@ type pulls struct {
 	open  []pull
 	asked int // records still expected, summed over all open requests
 	last  uint64
-	// credit is how many bytes the broker may still send, for all pulls together.
+	// credit is how many more bytes the broker may send before the byte limits of all open pull requests are used up.
 	credit    int
 	forgotten uint64 // the field "credit" no longer includes the requests up to this ID
 	// oversize is true if the next record exceeds a request's byte limit, and must be fetched alone without a limit.
@@ -53,8 +53,8 @@ type pull struct {
 	alive       time.Time
 }
 
-// received counts a record against the oldest open pull request. It returns true for a large record; the caller must then release the
-// Backend.large semaphore.
+// received counts an arriving record against the oldest open pull request. It returns true if that request was for an oversized record. The
+// caller then owns the request's slot in the Backend.large semaphore, and must release it.
 func (d *pulls) received(size int, now time.Time) (large bool) {
 	if len(d.open) == 0 || !d.open[0].large {
 		defer d.spend(size)
@@ -75,9 +75,9 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend tracks the byte limit of the open pull requests, and ends them when it reaches zero. The broker sends no notice if the limit is
-// met exactly. Call spend for bytes received, and for bytes that the broker reports as unused. All requests share one count, because
-// records carry no request ID.
+// spend subtracts bytes from what the broker may still send us. Call it for bytes received, and for bytes that the broker reports as
+// unused. At zero it drops the open pull requests, because the broker ends a request silently when its byte limit is met exactly. All
+// requests share one count, because a record does not say which request it answers.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -122,11 +122,10 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire times out pull requests. It stops waiting for the missing records of ended requests, and drops all requests if the oldest gets no
-// heartbeats.
+// expire gives up on stuck pull requests. If the oldest one gets no more heartbeats, all are presumed lost.
 func (m *member) expire(now time.Time) {
-	// An ended request's last records may seem never to arrive: records carry no request ID, so we may have counted them against another
-	// request. Give up after pullEnding.
+	// After the broker ends a request, we wait for the records that it says it has sent. We may already have counted them against another
+	// request, because records carry no request ID. So stop waiting after pullEnding.
 	d := &m.pulls
 	for i := 0; i < len(d.open); i++ {
 		if p := d.open[i]; p.ending && now.Sub(p.alive) > pullEnding {
@@ -184,8 +183,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one record without a size limit. All subscribers share a few slots for such records, so it asks only when a Receive is
-// waiting to take the record at once.
+// askLarge requests one oversized record. Until Receive returns it, the record occupies one of a few slots that all subscribers share. So
+// askLarge does nothing unless a Receive is already waiting.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -225,8 +224,9 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge keeps unread large records, as left by a cancelled Receive, from using up the Backend.large semaphore. It releases those
-// that have waited since the previous call, and nacks them unless the log is ordered. The caller must hold m.mu.
+// returnLarge cleans up oversized records that nobody reads, for example because their Receive was canceled. Each one blocks a slot of the
+// shared Backend.large semaphore. If a record has been unread since the previous call, returnLarge frees its slot. In an unordered log it
+// also nacks the record. The caller must hold m.mu.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -311,8 +311,8 @@ func (m *member) status(msg *nats.Msg) {
 		return
 	}
 	undelivered, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
-	// In a cluster, this end-of-request status can arrive before the request's last records, so we need the count of unsent ones. On a
-	// single server, or without that count, expect no more records.
+	// The request has ended, but in a cluster its last records may still be on their way. The count of unsent records tells us how many to
+	// expect. On a single server, or if the count is missing, expect none.
 	if err != nil || m.b.config.Replicas == 1 {
 		undelivered = math.MaxInt
 	}
@@ -329,10 +329,10 @@ func (m *member) status(msg *nats.Msg) {
 	}
 	switch {
 	case code == "404" || code == "408":
-		// The request expired, or there were no records.
+		// Nothing to do: there were no records (404), or the request expired (408).
 	case strings.Contains(text, "Exceeds MaxBytes"):
-		// The next record exceeded the pull's remaining bytes. If no bytes had been used yet, it will never fit, so fetch it without a
-		// limit.
+		// The next record did not fit into the request's byte limit. If the whole limit was still unused, the record is too large for any
+		// normal request, and must be fetched without a limit.
 		m.pulls.oversize = known && msg.Header.Get("Nats-Pending-Bytes") == strconv.Itoa(m.buffer/maxPulls)
 	case strings.Contains(text, "Batch Completed"):
 	default:

@@ -24,8 +24,7 @@ const lossPoll = time.Second
 func (b *Backend) watchLosses() {
 	life := b.catalog.life.Load()
 	for b.config.Server == nil && sleep.For(b.ctx, lossPoll) {
-		// Detect a purged catalog by its "stream count" entry. That entry is never updated, so a new revision means that it had to be
-		// recreated.
+		// The catalog's "stream count" entry is written only once. If its revision changes, someone has purged the catalog.
 		revision, err := b.catalog.ensureStreamsNote(b.ctx)
 		if err == nil && revision != b.notedAt {
 			err = b.restoreAll(b.ctx, life)
@@ -52,8 +51,8 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll refills a purged catalog with the entries of all logs that this process knows. It does nothing if the catalog's stream was
-// recreated rather than purged. To detect that, pass the value of catalog.life from before the purge.
+// restoreAll refills a purged catalog with the entries of all logs that this process knows. Pass the value that catalog.life had before the
+// purge. If it has changed, the catalog's whole stream was lost and recreated, and restoreAll does nothing.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {
@@ -99,7 +98,7 @@ func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 	if there, err := c.hasRemains(ctx, &e); err != nil || !there {
 		return false, adminError("look for a log in its stream", err)
 	}
-	// Write the stream count first. A process that finds log entries but no count would assume 64 streams.
+	// Restore the number of streams first. If another process found logs in the catalog but no number, it would assume 64.
 	if _, err := c.ensureStreamsNote(ctx); err != nil {
 		return false, err
 	}

@@ -121,7 +121,7 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 		limit = free / int64(b.config.Replicas) // divide, because each record is stored once per replica
 	}
 	var uses map[string]int64
-	// While the total usage is within the limit, no namespace can be over it, so skip the costly breakdown.
+	// Computing the usage per namespace is costly. Skip it if all namespaces together use no more than one namespace's quota.
 	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit {
 		if uses, err = b.usageByNamespace(limit); err != nil {
 			return free, err

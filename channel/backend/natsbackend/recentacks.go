@@ -6,10 +6,10 @@ import (
 )
 
 const (
-	// fewAcks is the number of remembered acks at which we start to ask the server which acks it has processed. Below that number, acks
-	// are simply forgotten after a while.
+	// With fewer than fewAcks remembered acks, we simply forget them after a while. With more, we first ask the server which of them it has
+	// processed.
 	fewAcks = 256
-	// maxRecentAcks is the maximum number of records in one generation of recentAcks.
+	// maxRecentAcks limits the entries in each of the two maps of recentAcks.
 	maxRecentAcks = 1 << 19
 )
 
@@ -41,7 +41,7 @@ func (r *recentAcks) has(m *metadata) bool {
 
 func (r *recentAcks) len() int { return len(r.young) + len(r.old) }
 
-// turn starts a new generation of acks and drops the oldest, so an ack is forgotten after two calls.
+// turn rotates the two maps and drops the older one, so an ack is forgotten after two calls.
 func (r *recentAcks) turn() { r.young, r.old = nil, r.young }
 
 // settled forgets the acks up to the server's ack floor.
@@ -77,8 +77,8 @@ func (m *member) forgetAcks(now time.Time) {
 	r.turn()
 }
 
-// askSettled fetches the consumer's ack floor, so that we can stop remembering the acks below it. It uses the floor from the previous
-// call, because the server may not have saved the newest one to disk yet.
+// askSettled asks the server up to which sequence it has processed all acks, so that we can forget those acks. The answer is applied only
+// on the next call, to give the server time to write the acks to disk.
 func (m *member) askSettled() {
 	i, err := m.b.consumerInfo(m.b.ctx, m.entry.shard, m.consumer)
 	m.mu.Lock()

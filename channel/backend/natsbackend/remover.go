@@ -13,9 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// While DeleteIf checks that a log is empty, it blocks writes by removing the subjects of the log and its side logs. This block is called
-// a fence. It is recorded in the catalog, so that nobody adds the subjects back (checkLive). A deletion cannot race with lifting the
-// fence, because both compare-and-swap the catalog entry. Once the fence is lifted, publishers add the subjects again.
+// DeleteIf must block writes while it checks that a log is empty. It does so by removing the subjects of the log and its side logs from
+// their streams. We call this a fence. Publishers normally add a missing subject back, so the fence is also recorded in the catalog, where
+// they check for it (checkLive). Deleting the log and lifting the fence both compare-and-swap the catalog entry, so only one can succeed.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -55,7 +55,7 @@ func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	}
 }
 
-// condemnIf marks a temporarily sealed log for deletion if the given check finds the log empty, and unseals the log otherwise.
+// condemnIf blocks writes to a log and calls drained. If the log is empty, it marks it for deletion. Otherwise it allows writes again.
 func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Drained) (entry, error) {
 	var groups []string
 	var empty bool
@@ -90,8 +90,8 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
 	unlock := func() {}
-	// Wait for side logs that are being created, so that the list below includes them. They may have taken a spare subject before the log
-	// was sealed, and so already accept records.
+	// A side log that is just being created may accept records right away, because its subject was added in advance (spares.go). Wait until
+	// such logs are in the catalog, so that we block them too.
 	if s := b.config.Server; s != nil {
 		s.creating.Lock()
 		unlock = s.creating.Unlock

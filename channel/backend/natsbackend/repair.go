@@ -90,8 +90,8 @@ func repairStream(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// repairConsumer restores a consumer's missing checksum file, or removes the consumer if it is incomplete. An existing checksum
-// file needs no repair: the server writes a consumer's configuration only once, and only checks that the checksum file exists.
+// repairConsumer handles a consumer whose checksum file is missing: it writes the file, or removes the consumer if it is incomplete. An
+// existing file is left alone, because the server writes a consumer's configuration only once and never verifies this checksum.
 func repairConsumer(dir, key string, log *slog.Logger) error {
 	_, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFileSum))
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -14,8 +14,8 @@ const (
 	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// New subjects are added to a stream in batches, because the server checks each update against all other streams. While n logs are
-	// being created, an update waits for them for at most gatherLimit * (1 + n/gatherMany).
+	// Adding subjects to a stream is slow, because the server checks them against all other streams. So an update waits for other logs that
+	// are being created, to add their subjects too. It waits at most gatherLimit, plus as much again per gatherMany such logs.
 	gatherLimit = time.Second
 	gatherMany  = 1000
 	// askTries is how many attempts ask() may make within one request's timeout.

@@ -13,13 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// With interest retention, each replica drops the records that match none of the consumers it knows. A rejoining node may receive
-// records before it learns of their consumer, and they are lost if it later leads that consumer. Replicated streams therefore use
-// limits retention, and the clients remove acked records (trim.go, deletions.go).
+// With interest retention, a replica drops a record if it knows no consumer that wants it. A node that rejoins the cluster may receive
+// records before it learns of their consumer. It drops them, and if it later becomes that consumer's leader, they are never delivered. So
+// replicated streams use limits retention, under which NATS keeps acked records and we remove them (trim.go, deletions.go).
 //
-// Older releases (stored format 5 and before) need interest retention: they never remove acked records, and treat every record in
-// a side log as unacked. Streams use interest retention while such a release may be running (olderprocesses.go). This file
-// converts streams in both directions.
+// Older releases (stored format 5 and before) need interest retention: they never remove acked records, and treat every record in a side
+// log as unacked. Streams use interest retention while such a release may be running (olderprocesses.go). This file converts streams in
+// both directions.
 
 const (
 	// downgradeHold is how long streams keep interest retention after Downgrade, to give the older release time to start.
@@ -33,12 +33,12 @@ var (
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 
-// trims reports whether we must delete acked records ourselves. Leaving that to NATS is unsafe for replicated streams (see the top of this
-// file), except on servers that Sidestep deploys, which use natsserver.Barriers.
+// trims reports whether we must delete acked records ourselves. If we left that to NATS, a replicated stream could lose unacked records too
+// (see the top of this file). Servers that Sidestep deploys have a fix for that, natsserver.Barriers.
 func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
 
-// setRetention fills in the retention policy of a replicated stream; pass a nil stream for a new one. Pass convert=true to change an
-// existing stream's policy. That change is put off while any replica lags.
+// setRetention sets config.Retention for a replicated stream. A new stream (pass nil) gets the wanted policy. An existing stream gets it
+// only if convert is true and all replicas are up to date, and otherwise keeps its policy.
 func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig, stream jetstream.Stream, convert bool) (err error) {
 	if !s.b.config.trims() {
 		return nil
@@ -70,7 +70,8 @@ func allCurrent(i *jetstream.StreamInfo) bool {
 	return allPresent(i) && !slices.ContainsFunc(i.Cluster.Replicas, func(p *jetstream.PeerInfo) bool { return !p.Current })
 }
 
-// watchRetention converts streams to the wanted retention until the Backend is closed. It warns while any use interest retention.
+// watchRetention periodically switches streams to the policy that wantedRetention returns, until the Backend is closed. It logs warnings
+// while a stream still has interest retention, which can lose records.
 func (b *Backend) watchRetention() {
 	var warned time.Time
 	for pause := time.Duration(0); sleep.For(b.ctx, pause); {
@@ -139,7 +140,7 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 		}
 		converted = append(converted, s)
 	}
-	// Wait long enough to detect a node that went down during the conversion.
+	// The loop below warns if a node went down during the conversion. It takes replicaSilence until such a node shows as absent.
 	if len(converted) > 0 && !sleep.For(ctx, replicaSilence) {
 		return contextError(ctx)
 	}
@@ -157,8 +158,8 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 	return err
 }
 
-// Downgrade prepares a rollback to a release with storage format 5 or earlier. Those releases need interest retention, so it converts the
-// replicated streams. They stay converted for an hour, or as long as such a release runs. Retry on ErrUnavailable.
+// Downgrade prepares a rollback to a release with storage format 5 or earlier. It switches the replicated streams to interest retention,
+// which those releases need. The streams keep it for an hour, or as long as such a release runs. Retry on ErrUnavailable.
 func (b *Backend) Downgrade(ctx context.Context) error {
 	if !b.config.trims() {
 		return nil

@@ -51,11 +51,11 @@ type shard struct {
 	batches publishBatches
 }
 
-// change adds or removes one subject, raises the limit of consumers, or converts the stream to the wanted retention.
+// change is a queued update of a stream's configuration: add or remove a subject, raise the consumer limit, or switch the retention.
 type change struct {
 	subject string
 	add     bool
-	// still, if set, checks under the stream's lock that the change is still wanted. Its error fails the change.
+	// still is an optional precondition, checked under the stream's lock. If it returns an error, the change fails with that error.
 	still func(context.Context) error
 	late  bool // the subject is being added lazily, for the log's first record
 	quiet bool // the log expects few records; see backend.Log.Quiet
@@ -69,8 +69,8 @@ func (s *shard) add(ctx context.Context, subject string) error {
 	return s.change(ctx, &change{subject: subject, add: true, done: make(chan error, 1)})
 }
 
-// addLate adds a log's subject to the stream on the log's first publish. It fails if the log was sealed or deleted meanwhile, which it
-// checks under the stream's lock.
+// addLate adds a log's missing subject to the stream when a publish needs it. It must not reopen a log that was just sealed or deleted, so
+// it checks the log's state under the stream's lock.
 func (s *shard) addLate(ctx context.Context, e entry) error {
 	still := func(ctx context.Context) error { return s.b.checkLive(ctx, e) }
 	return s.change(ctx, &change{subject: e.subject, add: true, still: still, late: true, quiet: s.b.late.isQuiet(e.Incarnation), done: make(chan error, 1)})
@@ -288,9 +288,9 @@ const (
 	othersWithin = time.Second
 )
 
-// addOthers saves future stream updates by adding other logs' subjects to this one. Logs that expect few records are added only if quiet
-// is true. The caller must hold the stream's lock. Sealed or deleted logs are never reopened, because they are marked in the catalog
-// before their subject is removed.
+// addOthers puts the subjects of other logs into a pending stream update, so that those logs will not need an update of their own. It
+// includes logs that expect few records only if quiet is true. It cannot reopen a sealed or deleted log, because the catalog shows that
+// state before the log's subject is removed. The caller must hold the stream's lock.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
 	limit := max(min(othersTimes*n, maxOthers), n+n/4)
@@ -331,7 +331,7 @@ func (s *shard) stream(ctx context.Context) (jetstream.Stream, error) {
 	if made, err := s.wasMade(ctx); err != nil || !made {
 		return nil, err
 	}
-	// Check again, because another process may have created and recorded the stream since the first request.
+	// The catalog says that the stream was created, but we did not find it. Look again, in case another process has only just created it.
 	stream, err = ask(ctx, s.b.catalog.requests, s.b.config.RequestTimeout, look)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, fmt.Errorf("stream %s, which holds records of this and other logs, is gone: see in the broker's log why, and restore it; or, to go on without "+
@@ -358,8 +358,8 @@ func (s *shard) note(ctx context.Context) error {
 	return err
 }
 
-// outdated reports whether a stream's configuration needs an update: to enable message TTLs after a server upgrade, to apply our size
-// limits, or to let the server remove acked records again.
+// outdated reports whether a stream's configuration needs an update. That is so if the server has gained TTL support, if our size limits
+// have changed, or if an unreplicated stream still has limits retention, under which nobody would remove its acked records.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.supportsTTL.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||

@@ -96,9 +96,8 @@ func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]str
 	return list(), nil
 }
 
-// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans have two causes. Either the
-// main log was deleted by an old release that predates side logs, or the side log's creator raced with the deletion and then
-// died.
+// belongs reports whether a side log's main log still exists. If not, it deletes the side log. A side log can be left over if a release
+// that predates side logs deleted the main log, or if its creator raced with the main log's deletion and then died.
 func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	main := backend.MainLog(e.Name)
 	if known, err := b.catalog.lookup(ctx, main); err == nil && known.Incarnation == e.Of {
@@ -148,7 +147,7 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 	return nil
 }
 
-// stillWanted rechecks the main log of a newly created side log. If the main log was deleted, it marks the side log for deletion.
+// stillWanted runs after a side log is created. If the main log was deleted meanwhile, it marks the side log for deletion too.
 func (b *Backend) stillWanted(ctx context.Context, e entry) (entry, error) {
 	main, err := b.mainEntry(ctx, e.Name)
 	if err == nil && main.Incarnation == e.Of {

@@ -14,21 +14,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A clean stop can make a node forget some of a consumer's unacked records (see natsserver.Shutdown). When that node later leads the
-// consumer, it skips those records: it reports them as acked, and never redelivers them.
+// This file works around a NATS bug. A node that shuts down cleanly can forget some of a consumer's unacked records (see
+// natsserver.Shutdown). If it later becomes the consumer's leader, it skips them: it reports them as acked, and never redelivers them.
 //
-// In a side log every stored record is unacked, because subscribers delete each record before they ack it (deletions.go). So a
-// subscriber can adopt skipped records, which means that it reads them from the stream and treats them as redelivered.
+// In a side log, skipped records are easy to find. Subscribers delete each record before they ack it (deletions.go), so any stored record
+// is unacked. A subscriber reads the skipped records directly from the stream, and treats them as redelivered. We call this adopting.
 //
-// In a channel's log a skipped record looks like an acked record, except to the subscriber that still holds it. That subscriber has
-// the consumer's leader replaced, because the other replicas still know the record.
+// In a channel's log, acked records stay stored for a while. Only a subscriber that is still working on a record can tell that it was
+// skipped. That subscriber asks NATS to elect another leader for the consumer, because the other replicas still know the record.
 
 // deletesBeforeAck reports whether the subscribers of a log delete its records themselves.
 func (b *Backend) deletesBeforeAck(e *entry) bool {
 	return e.Of != "" && !backend.IsPartition(e.Name) && b.config.trims()
 }
 
-// sideLogAt returns the log with the given subject if its subscribers delete its records themselves, and otherwise nil.
+// sideLogAt finds a side log by its subject. It considers only logs for which deletesBeforeAck is true, and returns nil if none matches.
 func (b *Backend) sideLogAt(ctx context.Context, subject string) (found *entry, err error) {
 	_, err = b.listSideLogs(ctx, func() []string {
 		for _, e := range b.side.all {
@@ -44,7 +44,7 @@ func (b *Backend) sideLogAt(ctx context.Context, subject string) (found *entry, 
 // startOf returns the first stream sequence that a consumer wants.
 func startOf(c *jetstream.ConsumerInfo) uint64 { return max(c.Config.OptStartSeq, 1) }
 
-// firstUnacked returns the sequence from which to search a log for unacked records, given the consumer's ack floor.
+// firstUnacked returns the lowest sequence at which the consumer may have an unacked record. Normally that is just above its ack floor.
 func (b *Backend) firstUnacked(e *entry, c *jetstream.ConsumerInfo, floor uint64) uint64 {
 	if b.deletesBeforeAck(e) {
 		return startOf(c) // search from the start: NATS may have skipped unacked records below the ack floor
@@ -52,8 +52,8 @@ func (b *Backend) firstUnacked(e *entry, c *jetstream.ConsumerInfo, floor uint64
 	return floor + 1
 }
 
-// adopt buffers the side log's records up to the sequence last that the member does not hold yet. Only one member of a group may do
-// that, so adopt stops with errConflict when hasLease returns false.
+// adopt recovers the records of a side log that NATS has wrongly skipped. It reads the stream up to the given sequence, and queues for
+// Receive each record that we do not have yet. Only one subscriber per group may do this, so it returns errConflict once hasLease is false.
 func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint64, hasLease func() bool) error {
 	walk := func(visit func(*holding)) (conflict error) {
 		err := m.b.browse(ctx, &m.entry, startOf(c), backend.Position{}, func(d *backend.Delivery) bool {
@@ -66,7 +66,8 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 			}
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			// The ack must name a recent delivery, or the replicas that still know the record would ignore the ack.
+			// We must build the ack subject ourselves. Put the consumer's latest delivery number in it. With an old number, the replicas
+			// that still count the record as unacked would ignore the ack.
 			meta, reply := metadata{sequence: d.Offset, delivered: 2, stored: d.Stored}, m.ackSubject(d.Offset, c.Delivered.Consumer)
 			if m.err == nil && !m.handleDuplicate(reply, meta) {
 				visit(&holding{m: m, meta: meta, reply: reply, touched: time.Now(), msg: &nats.Msg{Subject: "adopted", Data: appendPacked(nil, &d.Record)}})
@@ -79,12 +80,12 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 	if err := walk(func(*holding) { found = true }); err != nil || !found {
 		return err
 	}
-	// Read again after a pause, because a deposed leader of the stream may have shown deleted records.
+	// The records that we found may already be deleted, if a former leader answered from outdated state. Wait, and then read again.
 	if !sleep.For(ctx, stepDownPause) {
 		return contextError(ctx)
 	}
-	// Adopt no records while the stream has interest retention. An older release may then be running, which acks records without deleting
-	// them.
+	// Give up if the stream has interest retention. An older release may then be running, which acks records without deleting them. So a
+	// stored record is not necessarily unacked.
 	if stream, err := m.b.shards[m.entry.shard].info(ctx, ""); err != nil || stream.Config.Retention != jetstream.LimitsPolicy {
 		return err
 	}
@@ -99,13 +100,13 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 	return err
 }
 
-// ackSubject returns the subject for the ack of a record that the consumer has not delivered to us.
+// ackSubject builds the subject on which to ack a record. NATS normally sends it with the delivery; use this when there was none.
 func (m *member) ackSubject(sequence, delivery uint64) string {
 	return fmt.Sprintf("%s%s.%s.1.%d.%d.0.0", ackPrefix, m.stream, m.consumer, sequence, delivery)
 }
 
-// rescue has a side log's records delivered again if they are still stored below the ack floor of its consumer c. The argument
-// stored is the log's number of records. If the rescue fails, the records stay in the log, and the next pass tries again.
+// rescue looks for records of a side log that NATS has wrongly skipped, and gets them redelivered. Such records are still stored although
+// the consumer reports them as acked. Pass the number of records stored in the log. If redelivery fails, the next call tries again.
 func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.ConsumerInfo, stored uint64) error {
 	floor := ackFloor(c)
 	if floor == log.checked && stored <= c.NumPending+uint64(c.NumAckPending) {
@@ -134,7 +135,7 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 			m.mu.Unlock()
 		}
 	case c.NumWaiting == 0 && c.NumAckPending == 0:
-		// Reset only an idle consumer. Deliveries that race with a reset make the consumer skip records again.
+		// Rewind the consumer to the first skipped record. It must be idle: a delivery during the reset would make it skip records again.
 		if err = s.command(ctx, "CONSUMER.RESET", c, fields{"seq": first.sequence}); err == nil {
 			s.b.config.Logger.Warn("NATS has skipped waiting events; their consumer was reset", "log", log.side.Name, "sequence", first.sequence)
 		}
@@ -145,7 +146,7 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 	return nil
 }
 
-// isHalfOver reports whether the lease is due for renewal, or is not ours.
+// isHalfOver reports whether less than half of the lease's TTL is left. It is also true if we do not hold the lease.
 func (l *lease) isHalfOver() bool { return time.Until(l.until) < l.ttl/2 }
 
 // isForgottenBy reports whether the member holds a record that the consumer no longer counts as unacked.
@@ -155,8 +156,9 @@ func (m *member) isForgottenBy(c *jetstream.ConsumerInfo) bool {
 	return m.holds(ackFloor(c)) > 0 || !lacksPending(c) && m.holds(c.Delivered.Stream) > c.NumAckPending
 }
 
-// deposeForgetful asks for an election if a consumer's leader has forgotten records of a channel's log that this process holds. It
-// reports whether it has asked. A reset would bring the records back too, but would repeat the acked records after them.
+// deposeForgetful looks for a consumer whose leader reports a record as acked while we are still working on it. That NATS node has
+// forgotten the record, so we ask it to step down. The result says whether we asked any node. Rewinding the consumer would also bring the
+// record back, but would redeliver all acked records after it.
 func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.ConsumerInfo) (asked bool) {
 	for _, m := range s.trim.members {
 		i := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == m.consumer })
@@ -165,8 +167,8 @@ func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.Consum
 		}
 		leader := readers[i].Cluster.Leader
 		if leader != m.deposed && time.Since(m.deposedAt) < 6*s.b.config.AckWait {
-			// Do not ask for another election, because the new leader also counts the record as acked. Another subscriber has probably received
-			// the record too, and has acked it.
+			// We just replaced the leader, and the new one also reports the record as acked. So it probably was acked, by another
+			// subscriber that received it too. Another election would not help.
 			continue
 		}
 		m.deposed, m.deposedAt, asked = leader, time.Now(), true
@@ -180,8 +182,8 @@ func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.Consum
 	return asked
 }
 
-// command calls an API operation on a consumer. It waits for one attempt only: a request that is not permitted gets no answer, and
-// other logs are waiting to be trimmed.
+// command calls a JetStream API operation on a consumer, with a short timeout and no retry. If we lack the permission, NATS never answers,
+// and a long wait would delay the cleanup of other logs.
 func (s *shard) command(ctx context.Context, operation string, c *jetstream.ConsumerInfo, question fields) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries)
 	defer cancel()

@@ -8,10 +8,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Side logs are created one by one, and each new subject makes the server compare all subjects. To save that work on an embedded
-// server, a stream change also adds spare subjects, from which later side logs take their incarnations. External servers get no
-// spares. A side log with a spare accepts records at once, so it could bypass the fence of DeleteIf, and only an in-process lock
-// prevents that.
+// Each new side log needs a subject in its stream. Adding one is slow, because the server compares it with all other subjects. So we add
+// spare subjects in advance, each made from a random log ID (incarnation). A new side log then takes one of these IDs.
+//
+// Only an embedded server gets spares. A side log with a spare subject accepts records at once, even while DeleteIf is blocking writes. We
+// prevent that with a mutex (Server.creating), which works only if all clients are in one process.
 //
 // It is harmless if a spare is missing from the stream, because EnsureLog and Publish add a missing subject.
 const (
@@ -19,8 +20,8 @@ const (
 	sparesFrom  = 8   // a stream with fewer subjects gets no spares, because it is cheap to change
 )
 
-// takeSpare returns the unique ID (incarnation) for a new side log. It prefers an ID whose subject the stream already has. The caller
-// must hold Server.creating.
+// takeSpare returns the unique ID for a new side log. If possible, it picks an ID whose subject was added to the stream in advance, which
+// saves a stream update. The caller must hold Server.creating.
 func (s *shard) takeSpare() backend.Incarnation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -32,8 +33,7 @@ func (s *shard) takeSpare() backend.Incarnation {
 	return i
 }
 
-// addSpares grows the set of subjects by 50%, as a reserve for future side logs. It does so only after a new side log has found the
-// reserve empty.
+// addSpares adds spare subjects for future side logs, once takeSpare has run out. It adds half as many as the stream already has subjects.
 func (s *shard) addSpares(subjects map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,8 +48,8 @@ func (s *shard) addSpares(subjects map[string]bool) {
 	}
 }
 
-// dropUnusedSpares removes the spare subjects that earlier processes added but no log uses. It does nothing until this process has
-// listed the side logs.
+// dropUnusedSpares removes the spare subjects that earlier processes added but never used. It needs the cached list of side logs to tell
+// which are in use, and does nothing until that list has been loaded.
 func (s *shard) dropUnusedSpares(subjects map[string]bool) {
 	side := &s.b.side
 	select {

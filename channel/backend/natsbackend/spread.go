@@ -20,8 +20,8 @@ import (
 //	partition   0 1 2 3 4 5 ...
 //	processes   a b c a b c ...
 //
-// A process yields a partition that is assigned to another: it stops receiving, waits for its outstanding acks, and releases the
-// lease. This causes no redelivery. The assignment is only a preference; the lease still decides which process leads.
+// If a process leads a partition that is assigned to another process, it hands the partition over. It stops receiving, waits for its
+// outstanding acks, and releases the lease, so nothing is redelivered. The assignment is only a preference: whoever holds the lease leads.
 
 const (
 	// spreadPoll is how often the list of processes is read.
@@ -36,7 +36,7 @@ const (
 	yieldAgain = 30 * time.Second
 )
 
-// spreads are the groups whose partitions this process shares with others.
+// spreads holds the state for balancing partitions across processes, with one entry per ordered log and consumer group.
 type spreads struct {
 	mu  sync.Mutex
 	all map[string]*spread
@@ -63,8 +63,8 @@ type share struct {
 	keepUntil time.Time // earliest time to yield the lease
 }
 
-// join registers a subscriber to one partition of an ordered log. It announces this process, so that partitions can be balanced across
-// processes. Partition 0 skips the announcement, because a log with one partition needs no balancing.
+// join registers a subscriber to one partition of an ordered log. It lists this process in the catalog, so that it is assigned a share of
+// the partitions. It does not do so for partition 0: that may be the log's only partition, and then there is nothing to balance.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok {
@@ -141,8 +141,8 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether to hand a partition that we lead to its assigned process. After standing in for an unresponsive process, we
-// keep the partition for at least standInFor, so that its records get delivered.
+// mayYield reports whether we should hand over a partition that we lead, because it is assigned to another process. If we took over because
+// that process did not respond, we keep the partition for at least standInFor, so that some records get delivered.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)
@@ -189,7 +189,7 @@ func (s *spread) processes(ctx context.Context) (there []string, err error) {
 	return slices.Compact(there), nil
 }
 
-// announcements returns the group's announcements in the catalog, the newest last.
+// announcements returns the catalog messages in which the group's processes declare that they are alive, oldest first.
 func (s *spread) announcements(ctx context.Context) (all []*jetstream.RawStreamMsg, err error) {
 	c := s.lease.c
 	for next := uint64(1); ; {

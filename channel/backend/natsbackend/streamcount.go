@@ -50,7 +50,7 @@ func (c *catalog) knownStreamCount(ctx context.Context) (int, error) {
 		return n, nil
 	}
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		// A catalog with logs but no stored count uses all shardCount streams.
+		// No count is stored. If the catalog already lists logs, they were spread over the default of shardCount streams.
 		if _, err = get(jetstream.WithGetMsgSubject(c.names.prefix + ".catalog.log.>")); err == nil {
 			return shardCount, nil
 		}

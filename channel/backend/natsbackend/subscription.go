@@ -38,7 +38,8 @@ type member struct {
 
 	deletions *deletionQueue // nil unless the member deletes the records that it acks
 
-	// deposed is the node that deposeForgetful last asked to step down. Only the Backend.trim goroutine uses these two fields.
+	// deposed is the NATS node that we last asked to step down as the consumer's leader, and deposedAt is when. Only the Backend.trim
+	// goroutine uses them.
 	deposed   string
 	deposedAt time.Time
 
@@ -182,8 +183,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// next dequeues the first ready record. If there is none, it returns nil and increments m.waiting. After waiting, the caller
-// calls next with waited=true, which decrements m.waiting again.
+// next returns the next buffered record. If there is none, it returns nil and counts the caller in m.waiting. The caller must then pass
+// waited=true on its next call, to be taken off that count.
 func (m *member) next(waited bool) (*backend.Delivery, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -299,7 +300,7 @@ func (m *member) settle(h *holding) {
 	}
 }
 
-// markForTrim notes that a record is acked, so that it is hidden from browsing and later removed.
+// markForTrim remembers an ack if NATS does not remove acked records itself. BrowseGroup then hides the record until trim removes it.
 func (m *member) markForTrim(h *holding) {
 	if m.deletions == nil && m.b.config.trims() {
 		m.b.shards[m.entry.shard].trim.acked(m.consumer, &h.meta)
@@ -451,7 +452,7 @@ func (m *member) tend(now time.Time) {
 		case h.acked:
 			m.settle(h)
 		case h.lost:
-			// We lost the lease after receiving this record. Send no progress report, so that the broker redelivers it.
+			// We stopped leading the ordered log after receiving this record. Let its ack time out, so that the broker redelivers it.
 		case h.touched.Before(stale) && (m.order == nil || m.order.leads()):
 			if m.b.nc.Publish(h.reply, inProgress) == nil {
 				h.touched = now

@@ -23,8 +23,8 @@ type Trigger struct {
 	Delivery   *Delivery
 }
 
-// Expand returns the channel that receives the Broker's events, and that channel's only Subscription. The Subscription fans out
-// the events that match several Triggers.
+// Expand returns the Broker's channel and that channel's only Subscription. An event that matches several Triggers is stored once, in this
+// channel, and the Subscription hands it to each of them.
 func (b *Broker) Expand() (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: b.Namespace, Name: b.ChannelName(),

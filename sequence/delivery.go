@@ -19,8 +19,8 @@ func Deliveries(subscription, channel *Delivery) *Delivery {
 	return &d
 }
 
-// Silent reports whether Knative treats d as empty, and so does not pass it on to the channel. Two fields make no difference: Knative
-// never passes Format on, and BackoffMax has no effect alone.
+// Silent reports whether Knative considers the delivery spec empty, and so does not copy it to the channel. The check ignores Format, which
+// Knative never copies, and BackoffMax, which has no effect by itself.
 func (d *Delivery) Silent() bool {
 	return d == nil || d.DeadLetterSink == nil && d.Retry == nil && d.Timeout == nil &&
 		d.BackoffPolicy == "" && d.BackoffDelay == nil && d.RetryAfterMax == nil

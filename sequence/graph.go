@@ -3,7 +3,7 @@ package sequence
 // MaxChain is the maximum number of steps in a chain.
 const MaxChain = 64
 
-// Hop describes a Subscription to a Graph. The caller may use any unique names for channels and subscriptions.
+// Hop is one Subscription in the input of NewGraph. The names of channels and subscriptions can be any unique strings.
 type Hop struct {
 	// Subscription is the subscription's unique name.
 	Subscription string
@@ -18,8 +18,8 @@ type Graph struct {
 	next map[string]string
 }
 
-// NewGraph works out which Subscription follows which. B follows A if A replies to a channel whose only Subscription is B. The optional
-// callback can veto links: it is called once for each channel with a single Subscription, and returns false to prevent the link.
+// NewGraph works out which Subscription follows which. B follows A if A replies to a channel whose only Subscription is B. If through is
+// not nil, it is called once for each channel with one Subscription. It returns false to forbid links across that channel.
 func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	only := make(map[string]string, len(hops)) // channel -> its only subscription, or "" if it has several
 	for _, h := range hops {

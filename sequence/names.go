@@ -21,7 +21,7 @@ const (
 	hashedNameHead = maxNameLength - hashLength
 )
 
-// ColocateAnnotation is set to "false" on a Service whose steps must be called through the Service's address.
+// ColocateAnnotation, set to "false" on a Service, makes dispatchers call the Service at its own address, never through a sidecar.
 const ColocateAnnotation = "sidestep.dev/colocate"
 
 // RouteLabel is set by Knative Serving on the Kubernetes Service that provides a Knative Service's address.
@@ -58,7 +58,7 @@ func (b *Broker) ChannelName() string { return b.Name + brokerSuffix }
 // ChannelName returns the name of the channel that takes the Trigger's events.
 func (t *Trigger) ChannelName() string { return t.Name + triggerSuffix }
 
-// Entrances returns the names of the first channel of a Sequence, a Parallel and a Broker with this name.
+// Entrances returns the three names that a flow's first channel can have, depending on whether it is a Sequence, Parallel or Broker.
 func Entrances(flow string) []string {
 	return []string{flow + sequenceInfix + "0", flow + parallelInfix, flow + brokerSuffix}
 }

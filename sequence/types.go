@@ -19,7 +19,7 @@ const (
 	EventingVersion = "eventing.knative.dev/v1"
 	BrokerKind      = "Broker"
 	TriggerKind     = "Trigger"
-	// CaptureVersion and CaptureKind identify a captured event, which is saved in a file together with its flow. The kind does
+	// CaptureVersion and CaptureKind are the apiVersion and kind of an event that is saved to a file together with its flow. The kind does
 	// not exist on clusters.
 	CaptureVersion = "sidestep.dev/v1alpha1"
 	CaptureKind    = "Capture"
@@ -92,7 +92,8 @@ type ChannelSpec struct {
 	Ordering string
 	// ShortCircuit is one of the ShortCircuit constants or "" for the default.
 	ShortCircuit string
-	// Durability applies to a workflow's runs. It is DurableStart or DurableCalls; "" means DurableCalls.
+	// Durability says when a workflow run is saved. DurableCalls, the default for "", saves after every call. DurableStart saves mainly
+	// when the run starts or waits, so a crash repeats the calls since then.
 	Durability string
 	// KeepDeadLetters is how long to store an event that failed permanently and has no dead letter sink. Zero means the
 	// configured default, and a negative value drops such events.
@@ -115,8 +116,8 @@ type ChannelSpec struct {
 	// Answers says whether a sender, or a calling flow, can get the result of an event that it posts here. If it is nil, the configured
 	// default applies.
 	Answers *bool
-	// AwaitFlows makes a flow wait for the result of a step that is itself a flow or channel. If false, the outer flow ends at
-	// that step.
+	// AwaitFlows applies when a step is itself a flow or channel. If it is true, the outer flow waits for the inner flow's result and
+	// continues. If it is false, the outer flow ends at that step.
 	AwaitFlows bool
 	// Partitions is the log's number of partitions, which dispatchers divide among them. Zero means the configured default.
 	Partitions int

@@ -26,8 +26,8 @@ type Ring struct {
 	Public func(key []byte) ([]byte, error)
 	// Usable returns an error if a key is invalid or has expired.
 	Usable func(key []byte, now time.Time) error
-	// Age is how long a key signs before its rotation begins. Overlap is the pause between the stages of a rotation. It must let all
-	// processes see the change, and let older signatures go out of use.
+	// Age is how long a key is used for signing before it is rotated. Overlap is the pause between the stages of a rotation. It must be
+	// long enough for all processes to reload the Secret, and for the old key's signatures to go out of use.
 	Age, Overlap time.Duration
 }
 

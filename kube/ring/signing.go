@@ -79,7 +79,7 @@ func (r *Signing) Turn(s *corev1.Secret, now time.Time) (changed bool, err error
 	return true, nil
 }
 
-// begin initializes the key list with the single key of an older release, or with a new key.
+// begin creates the Secret's list of keys. Older releases stored just one key: begin keeps that key if it exists, or else generates one.
 func (r *Signing) begin(s *corev1.Secret, now time.Time) error {
 	keys := []signing.Key{{Bytes: newSecret()}}
 	if one := s.Data[SigningKey]; len(one) > 0 {
@@ -93,7 +93,7 @@ func (r *Signing) begin(s *corev1.Secret, now time.Time) error {
 	return nil
 }
 
-// forget returns the given keys, leaving out former keys that are no longer needed by any record or link.
+// forget returns keys without the retired keys whose signatures can no longer appear in any stored record or valid link.
 func (r *Signing) forget(keys []signing.Key, now time.Time) []signing.Key {
 	former := func(k signing.Key) bool {
 		return !k.Until.IsZero() && now.Sub(k.Until) > r.Links+r.Overlap

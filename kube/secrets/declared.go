@@ -21,9 +21,9 @@ func Declared(definition string) []string {
 	return names
 }
 
-// Remedies checks whether a workflow may read the named Secrets. Each name maps to "" if it may, or else to instructions for granting
-// access. The names are untrusted, so only Secrets that the definition declares are checked. Those that cannot be checked right now are
-// left out.
+// Remedies checks whether a workflow may read the named Secrets. It maps each name to instructions for granting access, or to "" if the
+// Secret is readable. The names are untrusted input, so it skips any that the workflow's definition does not declare. It also skips Secrets
+// that cannot be checked right now.
 func (g *Granted) Remedies(ctx context.Context, namespace, definition string, names []string) map[string]string {
 	remedies := make(map[string]string)
 	for _, name := range Declared(definition) {

@@ -27,7 +27,7 @@ const (
 	readTimeout = 5 * time.Second
 )
 
-// Granted caches the Secrets that namespaces grant to their workflows. It is safe for concurrent use.
+// Granted reads and caches the Secrets that workflows are allowed to use; see WorkflowLabel. It is safe for concurrent use.
 type Granted struct {
 	// Reader reads from the API server.
 	Reader client.Reader

@@ -56,8 +56,8 @@ type folder struct {
 	keys   map[string][]byte
 }
 
-// Keep writes a Secret's keys to files and keeps them up to date. It returns each key's path. The argument who names the subdirectory, and
-// any Secret that was there before is replaced.
+// Keep writes each key of a Secret to the file Dir/<who>/<key>, and keeps the files up to date. It returns their paths by key. If the
+// subdirectory already mirrors another Secret, the new Secret replaces it.
 func (m *Mirror) Keep(ctx context.Context, who, secret string) (map[string]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -81,8 +81,8 @@ func mayWatch(ctx context.Context, api kubernetes.Interface, kinds ...authorizat
 	return true, nil
 }
 
-// watchPods runs a pods.Watcher. Watching Pods needs both Config.SlipKeyFile and RBAC permission. Without them, the Watcher ignores Pods.
-// It is restarted if the permission is granted later.
+// watchPods runs a pods.Watcher. The Watcher ignores Pods unless Config.SlipKeyFile is set and RBAC lets us read them. If that permission
+// is granted later, watchPods starts a new Watcher that does read Pods.
 func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watcher func() *pods.Watcher) error {
 	wanted := p.colocation.keyFile != ""
 	if wanted {
@@ -133,8 +133,8 @@ func (p *process) awaitPods(ctx context.Context, api kubernetes.Interface) {
 	}
 }
 
-// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed if either of two sets changes: the steps that take
-// payloads by reference, and the steps behind a proxy.
+// podsWatcher returns a watcher that tells the replica which steps share a pod. The table also depends on which steps are behind a proxy,
+// and which receive large payloads as URLs. The watcher calls changed() when either of these changes.
 func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher {
 	return &pods.Watcher{
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,

@@ -47,8 +47,9 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly keeps a watch on Knative Serving running while it is wanted and possible, until ctx ends. Direct calls and waking from zero
-// both need that watch. The callback run performs it, and must block until its context ends or the watch fails.
+// callDirectly manages the watch on Knative Serving, which we need to bypass the gateway and to wake Services that have scaled to zero.
+// Until ctx ends, it calls run() whenever wanted() is true and Serving is installed and readable. run() does the watching, and must block
+// until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
 	told := ""
@@ -115,8 +116,9 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 
 var errGatewayWanted = errors.New("dispatch.knativeServices is gateway")
 
-// respectGuards calls run(), and meanwhile polls whether the cluster's ingress checks authorization. If so, the Router is told
-// not to bypass the ingress. The Dispatch.PastGuards setting limits this safeguard to stand-ins.
+// respectGuards keeps direct calls from skipping the authorization checks of Knative's gateway. While run() executes, it polls for such
+// checks, and tells the Router not to bypass a gateway that has them. With Dispatch.PastGuards set, calls bypass the gateway anyway, but
+// the Router still will not redirect them to a merged Knative Service that runs several steps.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
 	bypass := func() bool { return p.resources.now().Config.Dispatch.Direct }
 	var bypassed bool
@@ -158,8 +160,8 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	return run(ctx)
 }
 
-// withAutoscalers runs watch, telling it whether we may watch Knative's autoscaler objects. If we may not, it polls for that permission.
-// Once granted, it cancels watch, so that the caller can start over with autoscalers.
+// withAutoscalers calls watch(), and tells it whether RBAC lets us watch Knative's autoscaler objects. If that permission is granted later,
+// withAutoscalers cancels the watch, so that the caller can restart it with autoscalers.
 func (p *process) withAutoscalers(ctx context.Context, api kubernetes.Interface, watch func(ctx context.Context, autoscalers bool) error) error {
 	if mayWatchAutoscalers(ctx, api) {
 		return watch(ctx, true)

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// perPodLimits is a watch.Applier that remembers which subscriptions ask for a per-pod limit.
+// perPodLimits is a watch.Applier that remembers which subscriptions limit concurrent calls per pod, so that notKept can check them.
 type perPodLimits struct {
 	watch.Applier
 	replica   *replica.Replica

@@ -28,8 +28,8 @@ func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	})
 }
 
-// admitLink returns a check for callback URLs that are requested over plain HTTP. It redirects them to HTTPS while transport-encryption is
-// "strict".
+// admitLink returns the check to run when a step posts to its callback URL over plain HTTP. While transport-encryption is "strict", the
+// check redirects the request to HTTPS.
 func (a *access) admitLink(dispatcher string) func() error {
 	return func() error {
 		if a.features().IsStrictTransportEncryption() {

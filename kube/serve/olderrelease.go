@@ -37,7 +37,7 @@ func (p *process) headStart(string) bool {
 	return p.earlySteps.Load() && !p.resources.now().Config.Dispatch.WaitForStore
 }
 
-// former returns the reason why an older release cannot run alongside this process yet, or "" if it can.
+// former returns "" if this process is ready to run alongside an older release, as in a rollback. Otherwise it returns why not.
 func (p *process) former() string {
 	if !p.besideOlderRelease.Load() {
 		return "has yet to hear that an older release is to come"

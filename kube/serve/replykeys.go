@@ -13,8 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// followReplyKeys keeps the given keys in sync with the Secret of Knative's RequestReply feature. Brokers drop that feature's replies
-// without the keys, so it blocks until the first read. If we may not read the Secret, it only logs a warning, since nothing else needs it.
+// followReplyKeys keeps the given keys in sync with the Secret of Knative's RequestReply feature. Without the keys, Brokers would drop the
+// replies to a RequestReply, so it blocks until the Secret has been read once. If RBAC forbids the read, it only logs a warning, because no
+// other feature needs the keys.
 func (p *process) followReplyKeys(ctx context.Context, keys *filter.ReplyKeys) error {
 	informer := toolscache.NewSharedInformer(toolscache.NewListWatchFromClient(
 		p.kube.CoreV1().RESTClient(), "secrets", p.Namespace, fields.OneTermEqualSelector("metadata.name", filter.ReplyKeysSecret),

@@ -72,7 +72,7 @@ func newResources(reader client.Reader, namespace string, servers Servers, logge
 	}
 	swap := swapbackend.New(swapbackend.Config{
 		Home: func(log string) string { return s.now().Homes.OfLog(log) }, Logger: logger,
-		// s.stores is still nil here, but it is set before any log is read, and so before this function is called.
+		// s.stores is still nil here. That is safe: the callback runs only when a log is read, and s.stores is set before then.
 		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }),
 	})
 	s.pool = backends.NewPool(swap, servers.Open, logger)
@@ -249,7 +249,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the engine's access to the store for large payloads. The callback returns the base URL for payload links.
+// payloads returns the object through which the engine stores and reads large payloads. at() supplies the base URL of payload links.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }

@@ -57,8 +57,8 @@ type Config struct {
 	API *rest.Config
 	// Namespace is the namespace that Sidestep is installed in.
 	Namespace string
-	// Pod is the name of this process's pod, or "" outside a pod. It lets a restarted container take over from its predecessor,
-	// and lets the dispatcher prefer pods in its own zone.
+	// Pod is the name of this process's pod, or "" outside a pod. A restarted container uses it to take over the crashed process's work.
+	// The dispatcher also uses it to find its own zone, and then prefers to call pods in that zone.
 	Pod string
 	// Channels, if not empty, restricts the process to the channels in that namespace.
 	Channels string
@@ -363,7 +363,7 @@ func newCache(c Config) (cache.Cache, error) {
 	})
 }
 
-// openResources opens the backends and payload stores that are in effect.
+// openResources opens the backends and payload stores that the controller lists in sidestep-state.
 func (p *process) openResources(ctx context.Context) error {
 	direct, err := client.New(p.API, client.Options{Scheme: clientgoscheme.Scheme})
 	p.mirror = &secrets.Mirror{Reader: direct, Namespace: p.Namespace, Dir: p.Secrets, Logger: p.Logger}

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// setPods tells r which steps share a pod. It combines the given pods with the stand-ins, which are Knative Services that run several
-// steps. Pass nil to keep the pods of the previous call.
+// setPods tells the replica which steps share a pod. To the given pods it adds the Knative Services that run several steps in one pod. If
+// only those Services have changed, pass nil to reuse the pods of the previous call.
 func (p *process) setPods(r *replica.Replica, pods *colocate.Map) error {
 	c := &p.colocation
 	c.mu.Lock()

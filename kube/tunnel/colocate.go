@@ -119,8 +119,8 @@ func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	return m, nil
 }
 
-// largestGroup looks for the largest group of steps that can share a pod. The search is greedy, so one odd step at the start could shut
-// out all others. It therefore tries each step as the start.
+// largestGroup looks for the largest group of steps that can share a pod. It starts from one step, and adds every later step that fits. The
+// first step might be incompatible with all others, so it repeats the search from each step.
 func largestGroup(all []*member) (best []*member) {
 	for i := range all {
 		var group []*member

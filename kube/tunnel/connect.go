@@ -31,7 +31,7 @@ const adminPort = "admin"
 // maxAnswer limits the size of an answer of the API server.
 const maxAnswer = 16 << 20
 
-// cluster is an API server, and the credentials for it.
+// cluster is an authenticated client for a Kubernetes API server.
 type cluster struct {
 	config *rest.Config
 	http   *http.Client

@@ -61,7 +61,7 @@ func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.P
 		}
 		s := m.service.Spec.DeepCopy()
 		s.ClusterIP, s.ClusterIPs = "", nil
-		// Change only the selector's values and keep its keys, because "kubectl apply" cannot remove a key that another tool has set.
+		// Point the Service at the shared pod. Reuse the selector's keys, because "kubectl apply" cannot remove a key set by another tool.
 		for key := range s.Selector {
 			pod.Labels[key] = cmp.Or(pod.Labels[key], c.Name)
 			s.Selector[key] = pod.Labels[key]
@@ -84,8 +84,8 @@ func (c colocation) deployment(_ context.Context, group []*member, pod *corev1.P
 	return all, nil
 }
 
-// metrics returns the step's HorizontalPodAutoscaler metrics, with resource metrics restricted to the step's own container. Measured over
-// the whole shared pod, idle steps would hide a busy step.
+// metrics adapts the step's HorizontalPodAutoscaler metrics to the shared pod: CPU and memory are measured for the step's container only.
+// In a figure for the whole pod, idle steps would hide a busy one.
 func (m *member) metrics() []autoscalingv2.MetricSpec {
 	all := m.scaler.DeepCopy().Metrics
 	for i := range all {

@@ -26,8 +26,8 @@ const (
 	claimsSize = "1Gi"
 )
 
-// sidecarSpec adds the sidecar to the pod of a merged Knative Service. Its --max-in-flight is above any containerConcurrency, so that
-// Knative's limit is reached first. Knative would not scale up for events that the sidecar refused.
+// sidecarSpec adds the sidecar to a Knative Service that runs several steps. Knative does not scale up for events that the sidecar rejects.
+// So --max-in-flight is higher than any containerConcurrency, and Knative's own limit is reached first.
 const sidecarSpec = `
 containers:
 - name: sidestep
@@ -170,7 +170,7 @@ func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.Po
 	return []manifest{{"v1", "ConfigMap", metav1.ObjectMeta{Namespace: c.Namespace, Name: "sidestep-trust"}, nil}, service}, nil
 }
 
-// readyPath returns the path of a readiness probe that is a plain GET at the port, or "".
+// readyPath returns the probe's URL path if it is an HTTP GET to the given port, without TLS or headers. Otherwise it returns "".
 func readyPath(p *corev1.Probe, port string) string {
 	if p == nil || p.HTTPGet == nil || p.HTTPGet.Port.String() != port || len(p.HTTPGet.HTTPHeaders) > 0 || p.HTTPGet.Scheme == corev1.URISchemeHTTPS {
 		return ""
@@ -178,8 +178,8 @@ func readyPath(p *corev1.Probe, port string) string {
 	return "/" + strings.TrimPrefix(p.HTTPGet.Path, "/")
 }
 
-// takesProbes reports whether the merged Service should keep the steps' probes. Default probes are not worth keeping, and Knative Serving
-// may reject custom ones. We find that out with a dry run, because few users may read Serving's settings.
+// takesProbes reports whether the merged Knative Service should keep the steps' probes. It returns false if they have only default probes.
+// Serving may reject custom probes, depending on a feature flag. Few users may read that flag, so we test with a dry run.
 func (c colocation) takesProbes(ctx context.Context, service *manifest, steps []corev1.Container) bool {
 	if !slices.ContainsFunc(steps, func(s corev1.Container) bool {
 		return s.LivenessProbe != nil || s.StartupProbe != nil || s.ReadinessProbe != nil && s.ReadinessProbe.TCPSocket == nil

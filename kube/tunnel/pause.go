@@ -85,7 +85,7 @@ func (c *channel) subscriptions() (names []string) {
 	return names
 }
 
-// acting returns a client that authenticates with a ServiceAccount's token. If account is empty, it returns c.
+// acting returns a client that acts as the named ServiceAccount, using the given token. If account is empty, it returns c.
 func (c *cluster) acting(token, account string) (*cluster, error) {
 	if account == "" {
 		return c, nil

@@ -61,7 +61,7 @@ func (c *cluster) together(ctx context.Context, services []string) (string, erro
 	return move(namespace, homes)
 }
 
-// find finds the one Deployment whose pods the Service selects.
+// find sets h.deployment to the Deployment whose pods the Service selects. It fails unless there is exactly one.
 func (h *workload) find(all []appsv1.Deployment) error {
 	for i := range all {
 		labels := all[i].Spec.Template.Labels
@@ -176,7 +176,7 @@ func move(namespace string, homes []workload) (string, error) {
 	return b.String(), nil
 }
 
-// parts returns the non-empty lists of a pod's spec.
+// parts returns a pod spec's containers, plus any init containers, volumes and image pull secrets, for use in a patch.
 func parts(s *corev1.PodSpec) map[string]any {
 	out := map[string]any{"containers": s.Containers}
 	if len(s.InitContainers) > 0 {

@@ -31,7 +31,7 @@ func (r *removed) held(ctx context.Context, namespace string) ([]channel, error)
 	}), nil
 }
 
-// flow returns the kind and name of the flow that a channel's events are from.
+// flow returns the kind and "namespace/name" of the deleted flow whose undelivered events this channel stores.
 func (c *channel) flow() (kind, name string) {
 	kind, name = adminapi.FlowOfRemoved(c.Annotations[adminapi.RemovedAnnotation])
 	if w := c.Spec.Workflow; w != nil {
@@ -100,8 +100,9 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers returns an error if the replies of c's step would have nowhere to go, because their channel is deleted. A channel in flow that
-// keeps the deleted channel's leftover events can take its place.
+// answers checks that a deleted step's replies have somewhere to go before we deliver its leftover events, which c stores. It returns an
+// error if the reply channel was deleted too and has no replacement. It looks for the replacement in flow, which lists the channels that
+// store the deleted flow's leftover events.
 func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
 	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)

@@ -17,8 +17,9 @@ import (
 // tokenSeconds is the lifetime of a token created for one command. It is long enough for the longest request to a dispatcher.
 const tokenSeconds = 3600
 
-// token returns the token to authenticate with. It prefers the ServiceAccount in *account, and then the user's own token. Its last resort
-// is the ServiceAccount that the user last named in this namespace, whose name it stores in *account.
+// token returns the bearer token to send to dispatchers. If *account names a ServiceAccount, it creates a token for that account. Otherwise
+// it returns the user's own token. If the kubeconfig has none, it falls back to the ServiceAccount that the user last named for this
+// namespace, and sets *account to that name.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
 	own, err := tokenSentBy(ctx, c.config)
 	named := *account != ""
@@ -68,7 +69,7 @@ func (c *cluster) tokenOf(ctx context.Context, namespace, account string) (strin
 	return request.Status.Token, nil
 }
 
-// errCaught ends a request that was only made to see its token.
+// errCaught aborts the dummy request of tokenSentBy once its bearer token has been captured.
 var errCaught = errors.New("seen")
 
 type tokenCatcher struct{ authorization string }

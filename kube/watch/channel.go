@@ -38,7 +38,7 @@ type Options struct {
 	BehindProxy func(url string) bool
 	// Unrepeatable, if not nil, reports whether the subscriber at url must not be called twice for one event.
 	Unrepeatable func(url string) bool
-	// AnswersWithin, if not nil, returns how long the subscriber at url may take to send a late answer.
+	// AnswersWithin, if not nil, returns how long the subscriber at url may take to post its answer after responding with 202.
 	AnswersWithin func(url string) time.Duration
 	// Limits, if not nil, returns the limits of the subscriber at url.
 	Limits func(url string) Limits
@@ -49,22 +49,22 @@ type Options struct {
 	ShortCircuit channel.ShortCircuit
 	// MaxBacklog is the default for channels that do not set it. Zero means unlimited.
 	MaxBacklog int64
-	// NoAnswers is the default for channels that do not set spec.answers.
+	// NoAnswers means that senders cannot wait for a flow's result. A channel can override it with spec.answers.
 	NoAnswers bool
 	// Retry is the number of retries for a subscriber without a delivery spec.
 	Retry int
 	// Anonymous is true if OIDC is off, so that subscriptions have no identity and send no token.
 	Anonymous bool
-	// Admits reports whether c accepts every event from an identity, so that replies to c need no policy check. Other replies go over
-	// HTTP, for the ingress to check. A nil Admits accepts everything.
+	// Admits reports whether a ServiceAccount may send any event to the channel. If so, its replies are published in-process. If not, they
+	// go over HTTP, so that the ingress checks each reply against the EventPolicies. A nil Admits allows everything.
 	Admits func(c *v1alpha1.SidestepChannel, from string) bool
-	// MayWait reports whether to keep an edited Sequence paused, waiting for Knative to finish the edit; see EditMost. If it is nil, edits
-	// cause no pause.
+	// MayWait limits how long a Sequence is paused while Knative applies an edit to its Subscriptions. It returns false when the time is
+	// up; see EditMost. If MayWait is nil, edits cause no pause.
 	MayWait func(flow string) bool
 	// Filter compiles the filter of a Trigger's channel. If it is nil, filters are recompiled for every table.
 	Filter func(c *v1alpha1.SidestepChannel) (*filter.Filter, error)
 
-	// services has step settings from Service annotations, as collected by a Watcher. Callbacks such as Limits and Shadow override them.
+	// services has the step settings that a Watcher has read from Service annotations. Limits, Shadow and the like override them if set.
 	services services
 	// logger logs recovered panics. If it is nil, the default logger is used.
 	logger *slog.Logger
@@ -147,8 +147,8 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 }
 
-// older picks the winner when two channels conflict. An ordinary channel beats one that only keeps a removed subscription's events.
-// Between equals, the older wins. The argument a may be nil.
+// older picks the winner when two channels have the same host name or subscription. A channel that only stores a deleted subscription's
+// leftover events loses to an ordinary channel. Otherwise the older channel wins. If a is nil, b wins.
 func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	if a != nil && isHeld(a) != isHeld(b) {
 		if isHeld(b) {
@@ -165,7 +165,7 @@ func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// ReturnedLabel marks a channel that received another channel's waiting events during a rollback to an older release.
+// ReturnedLabel marks a temporary channel to which a rollback to an older release has moved another channel's undelivered events.
 const ReturnedLabel = "sidestep.dev/returned"
 
 // isClosed reports whether c only holds events left over from another channel. Such a channel must reject new events, because
@@ -174,7 +174,8 @@ func isClosed(c *v1alpha1.SidestepChannel) bool {
 	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
 }
 
-// claim keeps a subscription from entering the table twice. It returns true only the first time that the owning channel asks for a UID.
+// claim reports whether the channel may add a subscription to the table, where each UID must appear only once. It returns false if the UID
+// belongs to another channel, or was already added.
 func (b *builder) claim(c *v1alpha1.SidestepChannel, uid string) bool {
 	if b.byUID[uid] != c {
 		return false
@@ -187,8 +188,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
-	// Payloads may be deleted right after delivery only if no second consumer group needs them. Let the controller's status decide,
-	// because it may have created a group that this table does not list yet.
+	// Shared keeps payloads from being deleted right after delivery, since another consumer group may still need them. Take it from the
+	// channel's status, because the controller may have created a group that this table does not list yet.
 	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed
 	if p := c.Status.Place; p != nil {
 		out.Partitions = p.Partitions
@@ -263,8 +264,8 @@ func (b *builder) build(c *v1alpha1.SidestepChannel) tables.Builder {
 	}
 }
 
-// Current returns the spec of p's subscription from spec.subscribers. If it is no longer listed there, Current returns the last
-// known spec.
+// Current returns the latest spec of the subscription that the status entry p describes. If the subscription has been removed from the
+// channel's spec, it returns the copy saved in p.
 func Current(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) *eventingduckv1.SubscriberSpec {
 	consumers := c.Spec.Consumers()
 	for i := range consumers {
@@ -307,7 +308,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	from := b.identity(c, s)
 	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
 	if err != nil && c.Spec.Trigger != nil {
-		// Accept a Trigger's invalid subscriber URL, so that its events become dead letters, as in Knative's own Brokers.
+		// Keep a Trigger even if its subscriber URL is invalid. Its events then fail and become dead letters, as in Knative's own Brokers.
 		in.Subscriber, err = &channel.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
 	}
 	if err != nil {
@@ -326,7 +327,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if w := c.Spec.Workflow; w != nil {
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
-		// If OIDC is on but the workflow has no ServiceAccount yet, pause it until it has one.
+		// With OIDC on, a workflow stays paused until it has a ServiceAccount.
 		out.Paused = b.Admits != nil && !b.Anonymous && from == ""
 		out.Workflow, err = b.workflow(c.Namespace, w, from)
 		return out, err
@@ -362,7 +363,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	return out, nil
 }
 
-// warn records a subscription's problem. It merges multiple problems, because a Watcher tracks one per subscription.
+// warn records a problem with a subscription. A Watcher tracks only one Problem per subscription, so further errors are joined to it.
 func (b *builder) warn(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, err error) {
 	if n := len(b.problems); n > 0 && b.problems[n-1].Subscription == string(s.UID) {
 		b.problems[n-1].Err = errors.Join(b.problems[n-1].Err, err)
@@ -448,7 +449,7 @@ func (b *builder) ours(u *url.URL) *v1alpha1.SidestepChannel {
 	return b.byKey[u.Path[1:]]
 }
 
-// format returns the format in which p's subscription wants events.
+// format returns the CloudEvents mode, structured or binary, in which a subscriber receives events.
 func format(c *v1alpha1.SidestepChannel, p *v1alpha1.Position, s *eventingduckv1.SubscriberSpec) egress.Format {
 	asked := p.Format
 	if d := c.Spec.Delivery; asked == v1alpha1.FormatOfChannel && d != nil && d.Format != nil {

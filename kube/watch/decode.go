@@ -35,7 +35,7 @@ func decodeChannel(c *v1alpha1.SidestepChannel) *sequence.Channel {
 	return &sequence.Channel{Namespace: c.Namespace, Name: c.Name, Spec: s}
 }
 
-// joinOf parses the join of a Parallel's or a Trigger's channel. It returns nil if there is none.
+// joinOf parses the settings with which a Parallel or Trigger combines several events into one. It returns nil if there are none.
 func joinOf(s *v1alpha1.SidestepChannelSpec) *join.Spec {
 	var spec join.Spec
 	j := s.Join

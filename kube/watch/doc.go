@@ -6,11 +6,13 @@
 //	EventPolicies ------+                    |           +--> Places: where the logs are
 //	                                         +--> Features, for ingress
 //
-// Table is a pure function, so the controller also uses it to tell users why a subscription is unusable. A reply to one of our
-// channels is published in-process if the channel is certain to admit it. With OIDC on, Knative writes EventPolicies that let
-// each step of a Sequence send to the next channel. A step's annotations come from Position.Step, or else from the Service at its
-// address; see KeepServices. Paused subscriptions are listed in an annotation on the channel, because Knative's controllers
-// recreate Subscriptions.
+// Table is a pure function, so the controller also uses it to tell users why a subscription is unusable. It follows these rules:
+//
+//   - A reply to one of our channels is published in-process, without HTTP, if the sender may send any event there. This includes
+//     the steps of a Sequence with OIDC on, because Knative writes EventPolicies that let each step send to the next channel.
+//   - A step's annotations are read from the copy in the channel's status (Position.Step). If there is no copy, they are read from
+//     the Service at the step's address; see KeepServices.
+//   - A subscription is paused by an annotation on its channel. On the Subscription, it would be lost when Knative recreates that object.
 //
 // # Goroutines
 //

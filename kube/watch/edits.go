@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// EditMost is how long an edited Sequence stays paused at most, waiting for Knative to update all its Subscriptions. An edit that changes
-// the list of steps is awaited without limit, because events could skip a step while it is half applied.
+// EditMost limits how long a Sequence is paused while Knative applies an edit to its Subscriptions, one by one. The limit does not apply if
+// the edit changes the list of steps, because events could skip a step in the half-edited Sequence.
 const EditMost = time.Minute
 
 // edited returns the Sequences that are being edited, keyed by namespace and the prefix of their channels' names.
@@ -37,8 +37,8 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 				edited[flow] = true
 				changesSteps[flow] = changesSteps[flow] || ChangesStep(&p.Subscriber, now)
 			}
-			// Two steps with the same reply address also mean a half-finished edit. Knative may add the new last step before updating the
-			// others, so that going from [a, b] to [a, x, b] briefly looks like [a, b, b].
+			// Knative may add a new last step before it updates the others, so an edit from [a, b] to [a, x, b] briefly gives [a, b, b]. We
+			// can detect this, because the old and the new last step then have the same reply address.
 			if reply := [2]string{flow, now.ReplyURI.String()}; c.DeletionTimestamp.IsZero() {
 				if replies[reply] {
 					edited[flow], changesSteps[flow] = true, true
@@ -53,7 +53,7 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 	return edited
 }
 
-// ChangesStep reports whether a new generation of a subscription calls another address.
+// ChangesStep reports whether an update to a subscription changes its subscriber URI.
 func ChangesStep(was, now *eventingduckv1.SubscriberSpec) bool {
 	return was.SubscriberURI.String() != now.SubscriberURI.String()
 }
@@ -64,7 +64,7 @@ type edit struct {
 	late, seen bool
 }
 
-// mayWait implements Options.MayWait. It returns true until the change to the Sequence has been in progress for EditMost.
+// mayWait implements Options.MayWait. The first call for an edit starts a clock, and the result is true until EditMost has passed.
 func (w *Watcher) mayWait(flow string) bool {
 	e := w.edits[flow]
 	if e == nil {
@@ -82,7 +82,7 @@ func (w *Watcher) mayWait(flow string) bool {
 	return !e.late
 }
 
-// endEdits forgets the Sequence edits that are complete. An edit is complete if the latest build of the table did not wait for it.
+// endEdits forgets the Sequence edits that are complete: those for which the latest table build did not call mayWait.
 func (w *Watcher) endEdits() {
 	for flow, e := range w.edits {
 		if !e.seen {

@@ -35,8 +35,8 @@ func spec(t *v1alpha1.TriggerOfChannel, keys *filter.ReplyKeys) filter.Spec {
 	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters, t.Workflow != ""), ReplyKeys: keys}
 }
 
-// specs converts Knative filters to ours. Workflows filter by pattern, which Knative's filter type cannot express, so they store patterns
-// under "exact". Set patterns to read those values as patterns.
+// specs converts Knative filters to ours. Knative's filter type has no field for the regular expressions that workflows use, so these are
+// stored under "exact". If patterns is true, the "exact" values are also tried as regular expressions.
 func specs(all []eventingv1.SubscriptionsAPIFilter, patterns bool) []filter.Spec {
 	out := make([]filter.Spec, len(all))
 	for i := range all {
@@ -65,8 +65,8 @@ type compiled struct {
 	err        error
 }
 
-// keepFilters avoids recompiling Triggers' filters for each table. It takes the previous table's cache, and returns an Options.Filter and
-// the cache for next time.
+// keepFilters returns an Options.Filter function that reuses the Trigger filters compiled for the previous table. It also returns the new
+// cache that this function fills. Pass that cache to the next call.
 func keepFilters(
 	was map[types.UID]compiled, keys *filter.ReplyKeys,
 ) (get func(*v1alpha1.SidestepChannel) (*filter.Filter, error), is map[types.UID]compiled) {

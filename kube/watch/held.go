@@ -9,18 +9,17 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The controller moves the events of a deleted Sequence or Parallel to one holding channel per step. In the table, the holding
-// channels replace the deleted channels, so that the events can still finish the flow:
+// When a Sequence or Parallel is deleted, the controller moves its undelivered events to one temporary channel per step. In the table,
+// these channels replace the deleted ones, so that the events can still finish the flow:
 //
 //	removed-1f (from greet-kn-sequence-0)  --reply to greet-kn-sequence-1-->  removed-a4 (from greet-kn-sequence-1)
 
-// heldPosition identifies a subscription of a deleted flow. It uses the name, which unlike the UID stays the same if the flow is
-// recreated.
+// heldPosition identifies a subscription of a deleted flow by name. A UID would not do, because it changes if the flow is recreated.
 type heldPosition struct{ namespace, subscription string }
 
-// replaceDeleted lets a deleted flow's leftover events finish the flow. Each step's events are in a temporary channel, so it points each
-// step's replies at the next step's temporary channel. The argument maps these channels to their table entries, each with one
-// subscription.
+// replaceDeleted lets a deleted flow's leftover events run through its remaining steps. Each step's events have been moved to a temporary
+// channel. replaceDeleted chains these channels, so that each step replies to the next step's temporary channel. The argument maps the
+// temporary channels to their table entries, which have one subscription each.
 func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
 	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
 	for c, out := range built {
@@ -44,8 +43,8 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// The next step's channel is deleted, so reply to the channel that keeps its leftover events. We can look that up by channel name,
-		// because from the second step on, a channel and its subscription have the same name.
+		// Redirect replies from the next step's deleted channel to its temporary channel. The map is keyed by subscription name, but the
+		// channel name works too: after the first step, a channel and its subscription share a name.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}

@@ -7,9 +7,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// One dispatcher enforces each rate or concurrency limit, so it must run everything that uses the limit. A workflow that uses two limits
-// therefore ties both to the same dispatcher. We group the limits that are tied together, and give each group to the holder of the Lease
-// for its alphabetically first limit.
+// Each rate or concurrency limit is enforced by a single dispatcher, which runs all subscriptions that use the limit. If a workflow uses
+// limits A and B, the same dispatcher must therefore enforce both. We put such limits in one group. The whole group goes to the dispatcher
+// that holds the Lease of its alphabetically first limit.
 
 // limitGroups is a union-find structure over limit names. The root of a group is its alphabetically first name.
 type limitGroups map[string]string
@@ -67,7 +67,8 @@ func (b *builder) assignLimits(t *channel.Table) {
 	}
 }
 
-// CheckTargetKind returns an error if a workflow's target has limits but is not a Service. Workflows only enforce a Service's limits.
+// CheckTargetKind checks an object that a workflow calls. Workflows enforce rate and concurrency limits only for Services, so it returns an
+// error if another kind of object is annotated with a limit.
 func CheckTargetKind(kind string, annotations map[string]string) error {
 	if a, _ := readAnnotations(annotations); a.Limited() && kind != "Service" {
 		return errors.New("has a limit, which a workflow's target can have only if it is a Service; make it the step of a Sequence, and name that here")

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// rule is an EventPolicy's rule for senders.
+// rule is the part of an EventPolicy that says who may send events.
 type rule struct {
 	// from lists the allowed token subjects. A subject that ends in * matches as a prefix.
 	from []string
@@ -32,8 +32,8 @@ func (w *Watcher) setPolicy(key string, object any) (news bool) {
 	return !known || r.filtered != old.filtered || !slices.Equal(r.from, old.from)
 }
 
-// permits reports whether c's EventPolicies allow every event from the subject. The first policy that names the subject decides, as at the
-// ingress. While a policy is not loaded, it plays safe and returns false, so that the ingress checks.
+// permits reports whether the channel's EventPolicies let an OIDC subject send any event. As at the ingress, the first policy that matches
+// the subject decides. If a policy is not loaded yet, permits returns false, which leaves the check to the ingress.
 func permits(rules map[string]rule, c *v1alpha1.SidestepChannel, subject string) bool {
 	applied := make([]rule, 0, len(c.Status.Policies))
 	for _, p := range c.Status.Policies {

@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// lacksGroup reports whether a channel would lose an event accepted now, because its subscriber has no consumer group yet. Knative
-// publishes a flow's address before its Subscriptions are ready. A channel that expects no subscriber does not count: it is meant to drop
-// events, as in Knative.
+// lacksGroup reports whether a channel expects a subscriber but has no consumer group yet. The channel must then reject events, or they
+// would be lost. This happens because Knative publishes a flow's address before its Subscriptions are ready. A plain channel with no
+// subscribers is different: it accepts events and drops them, as in Knative.
 func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	for i := range c.Status.Positions {
 		if c.Status.Positions[i].Delivered() {
@@ -44,8 +44,8 @@ func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	return all
 }
 
-// lackingFilter finds a Parallel's branch that would miss an event accepted now, because its filter has no consumer group yet. It returns
-// the name of the filter's Subscription, or "". The argument is the Parallel's first channel.
+// lackingFilter checks that every branch of a Parallel has a consumer group on c, the Parallel's first channel. A branch without a group
+// would miss new events. It returns the name of the first such branch's filter Subscription, or "".
 func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
 	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {

@@ -41,7 +41,7 @@ type Limits struct {
 	// MaxInFlight and Rate have the same meaning as in egress.Target.
 	MaxInFlight int
 	Rate        float64
-	// Elsewhere is true if another dispatcher is responsible for calling the steps.
+	// Elsewhere is true if another dispatcher enforces these limits. Only that dispatcher may call the steps.
 	Elsewhere bool
 }
 
@@ -128,7 +128,7 @@ func CheckAnnotations(all map[string]string) error {
 	return err
 }
 
-// isShadow reports whether a text names a Service, or is a URL that can be called.
+// isShadow reports whether text is a valid value for ShadowAnnotation: a Service name, or an HTTP or HTTPS URL.
 func isShadow(text string) bool {
 	if !strings.Contains(text, "://") {
 		return len(validation.IsDNS1035Label(text)) == 0
@@ -198,7 +198,7 @@ func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Ste
 // step's own URL.
 func (all *services) withShadow(s tables.Step, address string) tables.Step {
 	if s.ShadowURL = s.Shadow; s.Shadow != "" && !strings.Contains(s.Shadow, "://") {
-		// A shadow Service is called with the same scheme and port as the step.
+		// The annotation names a Service instead of a URL. Take the scheme and port from the step's own URL.
 		u := parseURL(address)
 		s.ShadowURL = u.Scheme + "://" + strings.TrimSuffix(s.Shadow+":"+u.Port(), ":")
 	}

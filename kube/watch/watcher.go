@@ -43,7 +43,7 @@ type Applier interface {
 
 // Places tracks which backends each log is on. *swapbackend.Backend implements it.
 type Places interface {
-	// Set fails if the log's backends are not all open.
+	// Set records which backends store a log. It fails if any of them is not open.
 	Set(log string, p swapbackend.Place) error
 	Leave(log string)
 }
@@ -54,16 +54,16 @@ type Watcher struct {
 	Cache   cache.Cache
 	Applier Applier
 	Status  *dispatcherstatus.Handler
-	// Places, if not nil, is told which backends each log is on before a table is applied.
+	// Places is optional. Before applying a table, the Watcher tells it which backends store each log.
 	Places Places
-	// Options configures the routing tables. The four optional functions below are for settings that can change: each is called for every
-	// table, and overrides the option of its name.
+	// Options configures how tables are built. The four optional functions below supply settings that can change at runtime. Each is called
+	// on every build, and overrides the Options field of the same name.
 	Options      Options
 	ShortCircuit func() channel.ShortCircuit
 	Retry        func() int
 	MaxBacklog   func() int64
 	NoAnswers    func() bool
-	// ReplyKeys, if set, are used by the filters of Knative's RequestReply.
+	// ReplyKeys, if set, lets Trigger filters verify the correlation IDs that Knative's RequestReply issues.
 	ReplyKeys *filter.ReplyKeys
 	// Trust, if set, is called when the trust bundles may have changed.
 	Trust func()
@@ -282,8 +282,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place tells w.Places which backends store each channel's log. That fails while a backend is not open yet. An existing channel then stays
-// on its previous backends, and a new channel is deleted from known, to keep it out of the table.
+// place tells w.Places which backends store each channel's log. This fails if a backend is not open yet. In that case an existing channel
+// keeps its previous backends. A new channel is deleted from the given map, so that it stays out of the table.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil

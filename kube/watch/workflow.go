@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// whole returns the complete spec of the subscriber s. It is needed for workflows, whose subscriber appears in Spec.Consumers with some
-// fields left out.
+// whole returns a subscriber's complete spec. Spec.Consumers returns only the UID, name and generation of a workflow's subscriber.
 func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
 	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
 		return &w.Subscriber
@@ -23,8 +22,8 @@ func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *event
 	return s
 }
 
-// outlivesWorkflow reports whether c keeps the unfinished runs of a deleted workflow. It checks the spec, because annotations could be
-// forged by users who may not edit workflows.
+// outlivesWorkflow reports whether the channel stores the unfinished runs of a deleted workflow. The sign is that the channel's name
+// differs from the workflow's. We do not rely on an annotation, which a user without the right to edit workflows could forge.
 func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 	w := c.Spec.Workflow
 	return w != nil && (w.Subscriber.Name == nil || *w.Subscriber.Name != c.Name)
@@ -48,8 +47,8 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		if err != nil {
 			return nil, fmt.Errorf("target %s: %w", name, err)
 		}
-		// The target is one of our channels, but its policy might reject this workflow. Make the call fail with a reason. Falling back to
-		// HTTP would not help, because the workflow would get no answer that way.
+		// The target is one of our channels, but this workflow is not authorized to publish to it in-process. Sending over HTTP is no
+		// alternative, because the workflow would get no answer. So make the call fail, and record why.
 		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" {
 			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
@@ -91,7 +90,7 @@ func notAdmitted(c *v1alpha1.SidestepChannel) string {
 	return fmt.Sprintf("the workflow may not send to %s %s: name it in an EventPolicy without filters (from.ref)", kind.Kind, to.Name)
 }
 
-// Listens converts a workflow's listen filters to the table's type.
+// Listens returns the filters for the Broker events that a workflow's runs can wait for.
 func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	for _, l := range w.Listens {
 		one := flow.Listen{Filter: l.Filter, Attributes: l.Attributes}
@@ -103,8 +102,8 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	return all
 }
 
-// ownWorkflow returns the channel of the workflow for which the Trigger channel c was generated, or nil for any other channel. Such a
-// Trigger needs no EventPolicy, because the workflow itself asked for its events.
+// ownWorkflow returns a workflow's channel if c belongs to a Trigger that was generated for that workflow. Otherwise it returns nil. The
+// Trigger may deliver there without an EventPolicy, because the workflow itself asked for the events.
 func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {
@@ -117,7 +116,7 @@ func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination 
 	return &channel.Destination{Channel: Key(to.Namespace, to.Name)}
 }
 
-// CheckTarget returns an error if an object with these annotations cannot be the target of a workflow.
+// CheckTarget checks the annotations of an object that a workflow calls. It rejects features that workflows do not support.
 func CheckTarget(annotations map[string]string) error {
 	a, _ := readAnnotations(annotations) // invalid values fall back to the safest setting
 	return a.CheckTarget()

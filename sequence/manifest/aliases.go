@@ -16,8 +16,8 @@ type aliases struct {
 	total int
 }
 
-// size returns how many values n has once its YAML aliases are expanded. A long string counts as several. For a circular alias, or one
-// that exceeds maxAliased, it returns the alias and an error message.
+// size counts the values in a YAML node, with aliases expanded. A long string counts as several values. If an alias is circular, or takes
+// the file's total above maxAliased, size returns that alias and an error message.
 func (a *aliases) size(n *yaml.Node) (size int, wrong *yaml.Node, why string) {
 	if n.Kind == yaml.AliasNode {
 		size = a.sizes[n.Alias]

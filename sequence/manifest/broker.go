@@ -12,8 +12,8 @@ import (
 const (
 	classAnnotation = "eventing.knative.dev/broker.class"
 	brokerClass     = "Sidestep"
-	// shortCircuitAnnotation (on a Broker) and orderingAnnotation (on a Trigger) mirror the fields of a SidestepChannel's spec.
-	// The ordering annotation of Knative's Kafka Broker is accepted as well.
+	// These annotations are the equivalents of a SidestepChannel's spec.shortCircuit (for a Broker) and spec.ordering (for a Trigger). The
+	// ordering annotation of Knative's Kafka Broker is accepted as well.
 	shortCircuitAnnotation  = annotationPrefix + "short-circuit"
 	orderingAnnotation      = annotationPrefix + "ordering"
 	kafkaOrderingAnnotation = "kafka.eventing.knative.dev/delivery.order"

@@ -52,8 +52,7 @@ func clusterAddress(r *sequence.Ref, namespace string) string {
 	return "http://" + r.Name + "." + cmp.Or(r.Namespace, namespace) + ".svc.cluster.local"
 }
 
-// here redirects the URL of a cluster Service to the address that the files give that Service on this machine. Without such an address, it
-// returns u.
+// here rewrites the in-cluster URL of a Service to the Service's address on this machine. If the files declare none, it returns u.
 func (ix *index) here(u *url.URL) *url.URL {
 	namespace, name := sequence.ServiceAt(u.Hostname())
 	at, err := url.Parse(ix.referents[objectKey{serviceKind, namespace, name}].address)

@@ -41,7 +41,7 @@ type Config struct {
 	Kafka      Kafka
 	ClaimCheck ClaimCheck
 	Dispatch   Dispatch
-	// DeadLetters limits the dead letters that are kept because they have no sink.
+	// DeadLetters limits the storage for events that failed permanently and have no dead letter sink.
 	DeadLetters channel.DeadLetterLimits
 	// RetainBytes limits the delivered events kept for one subscription, if its channel retains them.
 	// 0: channel.DefaultRetainBytes.
@@ -57,13 +57,13 @@ type Config struct {
 // means unset, so the default applies. An explicit 0 in the file is stored as a negative value, and means "keep none".
 type History struct {
 	MaxBytes int64
-	// Sample is the fraction of successful events, up to 1, that are picked to stay in the history for longer.
+	// Sample is the fraction, up to 1, of successful events whose history is kept longer than that of the other successful events.
 	Sample float64
 }
 
-// Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero means
-// unset: a namespace may then grow until it uses as much as is still free. An explicit 0 in the file is stored as a negative value, and
-// means no limit.
+// Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero means the
+// default, which stops a namespace when its usage equals the remaining free space, so it can fill at most half of the store. An explicit 0
+// in the file is stored as a negative value, and means no limit.
 type Quotas struct {
 	Log, Payloads int64
 }
@@ -103,16 +103,17 @@ type Dispatch struct {
 	ByURL bool
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration
-	// WaitForStore turns off an optimization: starting a flow's steps while their event is still being written. That optimization applies
-	// only to the embedded store with "nats.sync: always".
+	// WaitForStore makes a flow's steps wait until their event is stored. It matters only for the embedded store with "nats.sync: always",
+	// where steps may otherwise start while the write is in progress.
 	WaitForStore bool
 	// Direct bypasses the gateway, where possible, when calling steps that are Knative Services.
 	Direct bool
 	// PastGuards lets Direct bypass the gateway even if that may skip the gateway's authorization checks.
 	PastGuards bool
-	// NoWake keeps steps that have scaled to zero from being woken ahead of their events.
+	// NoWake turns off the early start of steps that have scaled to zero. They then start only when an event reaches them.
 	NoWake bool
-	// AnswerURL is the base URL of links for late answers, without a trailing slash. "" means the dispatchers' own address.
+	// AnswerURL is the base of the callback URLs to which steps post answers after responding with 202. It has no trailing slash. "" means
+	// the dispatchers' own address.
 	AnswerURL string
 }
 
@@ -141,8 +142,8 @@ func (c *Config) NeedRestart(was *Config) (keys []string) {
 	return keys
 }
 
-// usedAlike reports whether a backend's settings can change from the given configuration to c without a restart. A new address or
-// new Secrets need no restart, because the backend is then reopened.
+// usedAlike compares one backend's settings in c with an earlier configuration, and returns true if no restart is needed. A new address or
+// new Secrets need none, because the backend is then reopened.
 func (c *Config) usedAlike(kind string, was *Config) bool {
 	switch kind {
 	case BackendKafka:
@@ -393,8 +394,8 @@ func routing(v value) balance.Policy {
 	return p
 }
 
-// secret returns a decoder for a field that names a Secret in Sidestep's namespace. Outside a cluster the field is an error, whose message
-// suggests the file settings named in the second argument.
+// secret returns a decoder for a field that names a Secret in Sidestep's namespace. Secrets cannot be read outside a cluster, so there the
+// decoder reports a problem. The files argument names the settings that the user should use instead.
 func secret(to *string, files string) func(value) {
 	return func(v value) {
 		if !v.doc.load.secrets {

@@ -20,7 +20,7 @@ func (r *reference) complete() bool {
 	return r.ref.APIVersion != "" && r.ref.Kind != "" && r.ref.Name != ""
 }
 
-// part returns the position at which to report a problem with a part of the reference.
+// part returns the source position of one field of the reference, such as its kind or name, for reporting a problem there.
 func (r *reference) part(p part) value {
 	switch p {
 	case apiVersionPart:
@@ -63,8 +63,8 @@ func (d *document) reference(v value, local bool) reference {
 	return r
 }
 
-// destination reads a Destination; its address is resolved later, once all objects are known. If v has other fields besides the
-// Destination's, pass their decoders in mixed.
+// destination reads a Destination. Its address is resolved later, once all objects are known. The YAML object may have more fields, such as
+// a step's "delivery". The mixed argument supplies the decoders for those.
 func (d *document) destination(v value, mixed fields) *sequence.Destination {
 	dest := &sequence.Destination{}
 	if d.load.places != nil {

@@ -26,8 +26,8 @@
 //	    sidestep.dev/address: http://127.0.0.1:9102
 //
 // A sidestep.dev/v1alpha1 LocalPod describes a pod on this machine: the URL of its sidecar, and the ports of the Services that
-// run next to the sidecar. Services opt out with the annotation sidestep.dev/colocate: "false". With sidestep.dev/repeatable:
-// "false", their steps are not called twice for one event, as far as that can be avoided.
+// run next to the sidecar. A Service annotated with sidestep.dev/colocate: "false" is never called through a sidecar. If a Service is
+// annotated with sidestep.dev/repeatable: "false", Sidestep avoids calling it twice for one event wherever it can.
 //
 // Load reports all problems at once, and returns a Set only if every file is valid. The package starts no goroutines. A Set is
 // safe for concurrent use.

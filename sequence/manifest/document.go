@@ -170,8 +170,8 @@ func (d *document) pass(at value, format string, args ...any) {
 		&Problem{File: d.file, Line: at.line, Field: at.path, Message: fmt.Sprintf(format, args...)})
 }
 
-// foreign reports whether objects of this kind can be skipped as unrelated to eventing, like a step's Deployment. We never skip a kind
-// that looks like a typo of one of ours, or that a flow could depend on.
+// foreign reports whether the loader can skip objects of this kind, such as a step's Deployment. It returns false for a kind that a flow
+// could depend on, and for what looks like a misspelling of a supported kind.
 func foreign(apiVersion, kind string) bool {
 	group, _, named := strings.Cut(apiVersion, "/")
 	if !named {

@@ -46,7 +46,7 @@ type referent struct {
 	knative     bool // set for a Knative Service
 }
 
-// index resolves destinations.
+// index holds the lookup tables for resolving a Destination's ref or URI to a channel or an address.
 type index struct {
 	base      *url.URL // the ingress URL, without a path
 	channels  map[string]*sequence.Channel

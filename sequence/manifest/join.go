@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// join reads the field of a channel's spec that joins the branches of a Parallel.
+// join reads a channel's spec.join, which makes a Parallel combine the answers of its branches into one event.
 func (d *document) join(v value, s *sequence.ChannelSpec) {
 	if d.kind != sequence.ParallelKind && !d.meta.stored {
 		v.problem("is for the channelTemplate of a Parallel; a Trigger joins events by the annotation %s", join.TypesAnnotation)
@@ -25,7 +25,7 @@ func (d *document) join(v value, s *sequence.ChannelSpec) {
 	v.require("within")
 }
 
-// checkJoin reports the settings that a Parallel must not have if its branches are joined.
+// checkJoin checks a Parallel that combines the answers of its branches, and reports the settings that conflict with that.
 func (d *document) checkJoin(root value, p *sequence.Parallel) {
 	if p.Template.Spec.JoinWithin == 0 || len(p.Branches) == 0 {
 		return

@@ -114,7 +114,7 @@ func kafka(v value) Kafka {
 
 const (
 	saslBearer, saslMSK = "OAUTHBEARER", "AWS_MSK_IAM"
-	// minRequestBytes is the lowest allowed maxRequestBytes. The backend needs this much for its internal topics.
+	// minRequestBytes is the minimum for the maxRequestBytes setting. The backend needs requests this large for its internal topics.
 	minRequestBytes = 600_000
 )
 

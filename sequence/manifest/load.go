@@ -314,8 +314,8 @@ var afterColon = regexp.MustCompile(`:\x{a0}`)
 // bareExpression matches an unquoted workflow expression that contains a colon, which YAML mistakes for a key.
 var bareExpression = regexp.MustCompile(`: \$\{.*: `)
 
-// cause looks on and around the given line for a common mistake behind a YAML syntax error, and returns 0 and "" if it finds none. It
-// blames a tab only if the parser complained about a character, because many tabs are valid.
+// cause explains a YAML syntax error by looking for common mistakes near the reported line. It returns 0 and "" if it finds none. Many tabs
+// are valid, so it blames a tab only if the parser's message is about a bad character.
 func cause(text string, near int, message string) (line int, why string) {
 	character := strings.Contains(message, "start any token") || strings.Contains(message, "tab character")
 	for s := range strings.Lines(text) {

@@ -45,8 +45,8 @@ func ReadDocuments(file string) (all []*yaml.Node, _ error) {
 	return all, nil
 }
 
-// CheckEnv returns Problems for the names in env that no workflow declares. Without this check, a misspelt name would silently
-// leave the file's own value in effect. The messages cite the given source as the origin of env.
+// CheckEnv checks overrides for $env variables, and returns Problems for the names that no workflow declares. Otherwise a misspelt override
+// would be silently ignored. The source argument, such as "--env", tells the user where the overrides came from.
 func (s *Set) CheckEnv(source string, env map[string]string) error {
 	declared := map[string]any{}
 	for _, w := range s.workflows {

@@ -26,7 +26,7 @@ type LocalPod struct {
 	Steps  []LocalStep
 }
 
-// LocalStep is a Service's port on the loopback address of a LocalPod.
+// LocalStep names a Service that runs in a LocalPod, and the localhost port on which the sidecar reaches it.
 type LocalStep struct {
 	Service string // name of a Service in the LocalPod's namespace
 	Port    uint16
@@ -98,8 +98,8 @@ func (s *Set) LocalPods() []LocalPod {
 	return pods
 }
 
-// ColocatedServices maps the "namespace/name" of each Service that may be called through a sidecar to its http://HOST:PORT. That
-// includes every Service with an address, unless it is annotated with sidestep.dev/colocate: "false".
+// ColocatedServices returns the http://HOST:PORT of each Service that may be called through a sidecar, keyed by "namespace/name". Every
+// Service with an address qualifies, unless it is annotated with sidestep.dev/colocate: "false".
 func (s *Set) ColocatedServices() map[string]string {
 	all := make(map[string]string)
 	for _, key := range slices.SortedFunc(maps.Keys(s.services), func(a, b objectKey) int {

@@ -34,7 +34,7 @@ func (v value) pairs(quiet bool) []*yaml.Node {
 	return m.pairs
 }
 
-// merging collects the fields of an object.
+// merging collects the fields of a YAML object, including the fields that it inherits through merge keys (<<).
 type merging struct {
 	isMergeKey func(*yaml.Node) bool
 	pairs      []*yaml.Node
@@ -44,8 +44,7 @@ type merging struct {
 	replaces   string              // a field that precedes the merge key and also occurs in a merged object
 }
 
-// take collects the fields of a YAML object, except those that m already has. It returns the objects to merge next: the values of the "<<"
-// keys.
+// take adds a YAML object's fields to m, skipping names that m already has. It returns the values of the "<<" keys, to be merged next.
 func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 	m.seen[object] = true
 	known := len(m.pairs)

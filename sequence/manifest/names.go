@@ -37,8 +37,8 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName returns a step's display name: that of its Trigger, its subscriber.ref, or the Service at its address, in that order. The
-// result sharesHost is true if the step was named by its address, and that has a path.
+// stepName returns a step's display name. It prefers the Trigger's name, then the name in subscriber.ref, then the name of the Service at
+// the step's address. In the last case, a URL with a path may just share the Service's host, so sharesHost marks the name as a guess.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

@@ -47,7 +47,7 @@ type NATS struct {
 // optional client certificate and its key.
 type NATSTLS struct{ CAFile, CertFile, KeyFile string }
 
-// minNATSBytes is the lower limit for nats.maxBytes. Any real server needs more.
+// minNATSBytes is the minimum for nats.maxBytes. It is far below any realistic setting.
 const minNATSBytes = 1 << 20
 
 func nats(v value) NATS {

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
-// nextAddress matches the start of each address after the first. A comma alone is not a separator, as a host may contain commas.
+// nextAddress finds the separators in a list of URLs: commas followed by http:// or https://. Other commas may be part of a host.
 var nextAddress = regexp.MustCompile(`\s*,\s*(https?://)`)
 
 // checkedAddresses validates a comma-separated list of addresses. It returns the first, which is the Service's URL, and the rest.
@@ -46,7 +46,7 @@ func (s *Set) localReplicas() map[objectKey][]servers.Pod {
 	return all
 }
 
-// Servers returns the pods of the Services: their LocalPods and their addresses.
+// Servers lists, for each Service, the endpoints that its calls can be spread over. They come from its LocalPods and its addresses.
 func (s *Set) Servers() (all []servers.Declared) {
 	ix, local := s.index(TableOptions{}), s.localReplicas()
 	for _, key := range slices.SortedFunc(maps.Keys(s.services), func(a, b objectKey) int { return cmp.Compare(a.String(), b.String()) }) {
@@ -62,8 +62,8 @@ func (s *Set) Servers() (all []servers.Declared) {
 		if svc.apart || svc.byURL {
 			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
 		}
-		// Treat the Service's addresses as its pods. But if it has LocalPods and just one address, that address adds nothing: it is one of
-		// those pods, or a proxy for them.
+		// Add each of the Service's addresses as a pod. The exception is a Service with LocalPods and a single address: that address is
+		// either one of the LocalPods or a proxy in front of them.
 		if d.Pods == nil || len(svc.more) > 0 {
 			for _, address := range append([]string{svc.address}, svc.more...) {
 				_, host, _ := strings.Cut(address, "://")

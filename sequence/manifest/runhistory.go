@@ -12,8 +12,7 @@ type RunHistory struct {
 	MaxBytes int64
 	// Postgres takes the place of SQLite, if it has a URL.
 	Postgres Postgres
-	// Namespaces opts namespaces in to run history. Only a namespace with its own backend needs this, because by default its runs are not
-	// recorded.
+	// Namespaces lists the namespaces whose runs are recorded even though they have their own backend; see Config.KeepsHistoryOf.
 	Namespaces []string
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// These are the Service annotations that this package reads or checks itself. tables.Annotations parses the others.
+// These Service annotations are handled in this package. All others are parsed by tables.Annotations.
 const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"

@@ -33,8 +33,7 @@ type Set struct {
 	stepsAt map[string]Problem
 	// misplaced has the warnings about Sidestep annotations on objects that do not support them.
 	misplaced Problems
-	// captured allows steps that the files give no address. They keep the address that they have on a cluster. See LoadCapture and
-	// ParseWorkflow.
+	// captured makes a step that has no address in the files fall back to its in-cluster address. See LoadCapture and ParseWorkflow.
 	captured bool
 }
 
@@ -42,13 +41,13 @@ type Set struct {
 type service struct {
 	address string
 	broken  bool
-	// A Service with several addresses has the rest in "more". The flag "external" marks an externalName, and byURL forbids calling its
-	// pods directly.
+	// more has the Service's addresses after the first. external is set if the address comes from spec.externalName. byURL is set if calls
+	// must go to the Service's URL, and not directly to its pods.
 	more            []string
 	external, byURL bool
-	// knative is set for a Knative Service, which also implies a v1 Service of the same name.
+	// knative is set for a Knative Service. A ref to a v1 Service of the same name then resolves to it too.
 	knative bool
-	// apart is set if the Service's steps must never be called through a sidecar.
+	// apart is set by sidestep.dev/colocate: "false", which forbids calling the Service through a sidecar.
 	apart       bool
 	annotations tables.Annotations
 }

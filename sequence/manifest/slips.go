@@ -15,7 +15,7 @@ func (v value) slip(warning string) {
 	}
 }
 
-// warnOfSlipsInAnnotations warns about annotations that misspell the prefix "sidestep.dev/", or give a duration in months or years.
+// warnOfSlipsInAnnotations warns about two likely mistakes: a misspelt "sidestep.dev/" prefix, and a duration in months or years.
 func (d *document) warnOfSlipsInAnnotations() {
 	for _, key := range slices.Sorted(maps.Keys(d.meta.annotationAt)) {
 		at := d.meta.annotationAt[key]

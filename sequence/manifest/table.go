@@ -19,8 +19,8 @@ type TableOptions struct {
 	BaseURL string
 	// ClusterDomain is the suffix of the channels' host names; "" means cluster.local.
 	ClusterDomain string
-	// UID is a required function that returns the UID of a Subscription, Broker or Trigger. An object's UID must never change,
-	// because a Subscription's UID identifies its position in the log. The caller therefore has to store the UIDs.
+	// UID returns the UID of a Subscription, Broker or Trigger, and is required. A Subscription's progress through the log is stored under
+	// its UID. The caller must therefore persist the UIDs, so that they never change.
 	UID func(kind, namespace, name string) string
 }
 
@@ -111,7 +111,7 @@ type tableBuilder struct {
 	services map[string]string
 }
 
-// route marks the channels of Brokers as such, and gives each Trigger's channel its Broker, filter and join.
+// route connects Triggers to their Brokers in the table. It flags each Broker's channel, and copies each Trigger's settings to its channel.
 func (b *tableBuilder) route(channels map[string]*channel.Channel) {
 	b.kinds = make(map[string]string)
 	for _, one := range b.set.brokers {

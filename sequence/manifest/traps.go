@@ -37,8 +37,8 @@ func (s *Set) Traps() (all Problems) {
 	return slices.Concat(all, s.misplaced, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
 }
 
-// missedRepeats warns if a workflow sets deduplicate but the Broker that starts its runs does not. The workflow's own setting
-// covers only events that are posted directly to it.
+// missedRepeats warns if a workflow deduplicates events but its Broker does not. The workflow's setting covers only events posted directly
+// to the workflow, so an event sent to the Broker twice would still start two runs.
 func (s *Set) missedRepeats() (all Problems) {
 	for _, w := range s.workflows {
 		passesRepeats := func(b *sequence.Broker) bool {
@@ -55,8 +55,8 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations warns about a step that calls a Service by uri, and so misses its annotations, which apply only through a ref. Local
-// steps often share a port, so a uri with another path than the Service's refs is taken for an unrelated step.
+// missedAnnotations warns if a step calls an annotated Service by uri, because the annotations apply only to steps that use a ref.
+// Unrelated local steps often share a port, so paths are compared too: if the refs call /a and the uri calls /b, there is no warning.
 func (s *Set) missedAnnotations() (all Problems) {
 	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {

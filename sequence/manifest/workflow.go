@@ -235,7 +235,7 @@ func checkWebhook(v value) {
 	v.require("scheme", "secret")
 }
 
-// workflowTarget reads a step or flow that "call: event" may name.
+// workflowTarget reads one entry of sidestep.dev/targets: a step or flow that the workflow's "call: event" tasks can send to.
 func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destination {
 	target := d.destination(v, nil)
 	d.load.checks = append(d.load.checks, func(ix *index) {
@@ -268,7 +268,7 @@ func (d *document) innerWorkflow(v value, w *workflowFile, name string) {
 	})
 }
 
-// triggerOf generates the Trigger that sends a workflow the Broker events that match its schedule.on.
+// triggerOf generates the Trigger that starts a run of the workflow for each Broker event that matches schedule.on.
 func (d *document) triggerOf(w *workflowFile, on value) {
 	if w.broker == nil {
 		d.pass(on, "starts no runs: name a Broker with %s in document.metadata", brokerKey)
@@ -289,8 +289,8 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 	d.load.declared[key], d.load.set.triggers = on, append(d.load.set.triggers, t)
 }
 
-// wakesOf returns Services' wake annotations, keyed by host:port. It covers the Services in the workflow's namespace whose addresses
-// appear literally in the workflow's definition.
+// wakesOf returns the annotations that say how to start a Service that has scaled to zero, keyed by host:port. It includes a Service only
+// if it is in the workflow's namespace, and its address is written out in the workflow's definition.
 func (b *tableBuilder) wakesOf(w *workflowFile) (wakes map[string]string) {
 	for key, to := range b.index.referents {
 		if to.annotations.Wake == "" || key.namespace != w.Namespace {

@@ -56,7 +56,7 @@ func (d *document) decodeDefinition(text value) {
 	}
 }
 
-// Workflow describes what a SidestepWorkflow's definition requires on a cluster. Its references are not resolved.
+// Workflow is the parsed definition of a SidestepWorkflow, with the channel and Triggers to create for it. Its refs are not resolved.
 type Workflow struct {
 	// Definition, Hosts and Listens are as in flow.Workflow.
 	Definition string
@@ -82,7 +82,7 @@ type Workflow struct {
 // WorkflowTrigger is a Trigger that is generated for a workflow.
 type WorkflowTrigger struct {
 	Name string
-	// Filters are alternatives: an event must have all attributes of at least one filter. If there are no filters, all events match.
+	// Filters selects events by attribute. An event passes if it matches every entry of at least one map, or if the list is empty.
 	Filters []map[string]string
 }
 
@@ -95,7 +95,7 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
 	l.env = o.Env
-	// Allow references to undeclared objects (the "captured" flag), because here those objects are on the cluster and not in files.
+	// The objects that the workflow refers to are on the cluster, not in files. Set captured, so that they are not reported as missing.
 	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem)
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})
@@ -121,8 +121,8 @@ func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, er
 	return out, nil
 }
 
-// OtherVersions returns a notice for each "run" task that asks for a version that is not deployed. The callback returns the
-// Definition of a deployed workflow, or "".
+// OtherVersions returns a notice for each "run" task that asks for a different version of a workflow than the one deployed. deployed() must
+// return the named workflow's Definition, or "" if there is no such workflow.
 func (w *Workflow) OtherVersions(deployed func(name string) string) (all Problems) {
 	for _, p := range w.file.OtherVersions(deployed) {
 		all = append(all, &Problem{File: "spec.definition", Line: p.Line, Field: p.Field, Message: p.Name})
@@ -130,8 +130,8 @@ func (w *Workflow) OtherVersions(deployed func(name string) string) (all Problem
 	return all
 }
 
-// ProblemAt attaches a source position to an error: the place where the workflow names the destination d. If d is nil, it uses the place
-// where the workflow names its Broker.
+// ProblemAt turns an error into a Problem that points at the destination d in the workflow's definition. If d is nil, the Problem points at
+// the name of the workflow's Broker.
 func (w *Workflow) ProblemAt(d *sequence.Destination, why error) *Problem {
 	p := w.brokerAt
 	if d != nil {

@@ -9,9 +9,9 @@ import (
 	"github.com/ncruces/go-sqlite3/driver"
 )
 
-// pragmas configures each connection. We need synchronous=FULL because a history entry leaves its queue once committed, so a lost commit
-// cannot be redone. With secure_delete, "sidestep forget" really erases rows. A high wal_autocheckpoint saves copying busy pages to the
-// database file again and again.
+// pragmas configures each connection. With synchronous=FULL no commit is lost. That matters because a committed history entry is removed
+// from its queue, and cannot be written again. With secure_delete, "sidestep forget" really erases rows. A high wal_autocheckpoint avoids
+// copying frequently changed pages to the database file again and again.
 const pragmas = `
 PRAGMA busy_timeout = 5000;
 PRAGMA journal_mode = WAL;

@@ -53,15 +53,15 @@ const OtherBranches = "*"
 // MaxData is the size in bytes at which Data.Body is truncated.
 const MaxData = 16 << 10
 
-// Entry records one activation of a run: its work from being read from a log until it is stored again or ends. A Store saves
-// entries as JSON, so a new field needs no migration.
+// Entry records one stretch of a run's work, called an activation. It begins when the run is read from a log, and lasts until the run is
+// stored again or ends. A Store saves entries as JSON, so a new field needs no migration.
 type Entry struct {
 	Key
 	// Activation identifies the entry within its run. A second entry with the same value is ignored.
 	Activation string `json:"stint,omitempty"`
 	// Branch names a part of the run that ends independently, such as one of several Triggers. It is usually empty.
 	Branch string `json:"branch,omitempty"`
-	// Opens lists the branches that started during this entry. Each counts as Unfinished until an entry gives its status.
+	// Opens lists the branches that the run started in this entry. A branch is Unfinished until some entry reports its status.
 	Opens []string `json:"opens,omitempty"`
 	// Seq orders the entries of a branch: the highest Seq determines the status. Ended breaks ties.
 	Seq int64 `json:"seq,omitempty"`
@@ -70,8 +70,8 @@ type Entry struct {
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
-	// Caller is the key for fetching the run's stored answer, and must not be shown to users. WorkflowID is $workflow.id. Both, and Type,
-	// are set in the run's first entry.
+	// Caller is the secret key for fetching the run's stored response. Never show it to users. WorkflowID is $workflow.id. The run's first
+	// entry sets Caller, WorkflowID and Type.
 	Caller     string `json:"caller,omitempty"`
 	WorkflowID string `json:"workflowId,omitempty"`
 	// Kind is the kind of flow, such as "Workflow" or "Sequence".
@@ -79,35 +79,35 @@ type Entry struct {
 	// Definition is the digest of the flow definition that was executed. Version is the version name that its author gave it.
 	Definition string `json:"definition,omitempty"`
 	Version    string `json:"version,omitempty"`
-	// Labels need to be in only one entry of the run.
+	// Labels apply to the whole run, so later entries need not repeat them.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Labelled is when a task last set one of Labels, or zero. If a label is set twice, the later value wins.
 	Labelled time.Time `json:"labelled,omitzero"`
 	// Keep is how long the run is kept after its end.
 	Keep time.Duration `json:"keepNs,omitempty"`
 
-	// Accepted is when the run began, if known. Began and Ended are the start and end of this activation.
+	// Accepted is when the whole run began, if known. Began and Ended cover only the work that this entry records.
 	Accepted time.Time `json:"accepted,omitzero"`
 	Began    time.Time `json:"began,omitzero"`
 	Ended    time.Time `json:"ended,omitzero"`
 	// Steps are in the order in which the run observed them.
 	Steps []Step `json:"steps,omitempty"`
 
-	// Status is the branch's status after the activation. Empty means unchanged.
+	// Status is the branch's status at the end of this entry. Empty means unchanged.
 	Status Status `json:"status,omitempty"`
 	Error  *Error `json:"error,omitempty"`
 	// Input is set in the run's first entry, and Output in its last.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
-	// Files describes a workflow run's files at the end of the activation, or is nil. It must not be shown to users.
+	// Files describes the files that a workflow run has at the end of this entry, or is nil. Never show it to users.
 	Files *Files `json:"files,omitempty"`
 }
 
 // Files lists a workflow run's files in the payload store, so that they can be erased with the run.
 type Files struct {
-	// Own lists the files that only this run uses, each as "STORE OBJECT". It is set only in the run's last activation.
+	// Own lists the files that no other run needs, each as "STORE OBJECT". It is empty until the run has ended.
 	Own []string `json:"own,omitempty"`
-	// Others counts the files that Own does not list.
+	// Others is the number of the run's remaining files, such as shared ones. They are not erased with the run.
 	Others int `json:"others,omitempty"`
 	// LinkedUntil is when the last signed URL of any file expires.
 	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
@@ -144,7 +144,7 @@ const (
 	ForLimit  = "limit" // a per-key limit
 )
 
-// Step is one thing that happened during an activation.
+// Step is one thing that happened in a run, such as a call, a wait or a caught error.
 type Step struct {
 	Kind StepKind `json:"kind"`
 	// Task is the task's path in a workflow, or the step's name in any other flow.
@@ -153,14 +153,14 @@ type Step struct {
 	Took time.Duration `json:"tookNs,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
-	// Times is how often the task started; 0 means once. Within consecutive steps of kind Task, as a loop produces, each task is listed
-	// once with this count.
+	// Times is how often the task started; 0 means once. If a loop starts the same tasks again and again, with no call or wait in between,
+	// we record one Step per task and count the starts here.
 	Times int `json:"times,omitempty"`
 	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`
 	// Target is the call's destination, without credentials or query.
 	Target string `json:"target,omitempty"`
-	// Caller is set for a call to another flow. It is the key of that flow's stored answer, and must not be shown to users.
+	// Caller is set for a call to another flow. It is the secret key for fetching that flow's response. Never show it to users.
 	Caller string `json:"caller,omitempty"`
 	// Attempt counts from 1. Status is the HTTP status, or 0 if there was no response.
 	Attempt int    `json:"attempt,omitempty"`
@@ -168,25 +168,25 @@ type Step struct {
 	Error   *Error `json:"error,omitempty"`
 	// Pod is the pod that got the call, if Sidestep chose it.
 	Pod string `json:"pod,omitempty"`
-	// Travel is how the event came to a step, as in flow.Travel; "" in a workflow. Reference is set if the step got a link to the
-	// event's data, and Bytes is then the data's size.
+	// Travel says how the event reached the step, such as "stored" if it was read from a log (see flow.Travel). It is "" in a workflow.
+	// Reference is true if the step got a URL in place of the event's data. Bytes is then the data's size.
 	Travel    string `json:"travel,omitempty"`
 	Reference bool   `json:"reference,omitempty"`
 	Bytes     int64  `json:"bytes,omitempty"`
 	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
-	// Queued is the part of Took spent waiting for a slot, before the call was sent.
+	// Queued is the part of Took that the call waited to be sent, because its target had too many calls in flight.
 	Queued time.Duration `json:"queuedNs,omitempty"`
 	// Pause is the delay until the next automatic retry, if there is one.
 	Pause time.Duration `json:"pauseNs,omitempty"`
-	// Again is set for a retry, even if Attempt is still 1. See Run.NumberAttempts.
+	// Again is true for a retry. Attempt alone may not show that, because a call that a busy server refuses is not counted.
 	Again bool `json:"again,omitempty"`
 	// Abandoned is set if the run cancelled the call, after a timeout or because another branch won.
 	Abandoned bool `json:"abandoned,omitempty"`
 	// For is what a Wait step is waiting for, such as ForTime. Until is when the wait ends by itself.
 	For   string    `json:"for,omitempty"`
 	Until time.Time `json:"until,omitzero"`
-	// Input is a call's request. Output is its response, the late answer, or the event received.
+	// Input is a call's request. Output is what the run received: a response, a callback, or an event that it was listening for.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
 }
@@ -224,7 +224,7 @@ type Definition struct {
 // this time for as long as their entries refer to it.
 const DefinitionGrace = 24 * time.Hour
 
-// Gap is a period for which entries are missing. Rewriting a gap with the same Namespace, Flow and From can only widen it.
+// Gap is a period for which entries are missing. Namespace, Flow and From identify it. Writing it again never shortens it.
 type Gap struct {
 	// Namespace and Flow are empty if the gap affects all namespaces or flows.
 	Namespace string    `json:"namespace,omitempty"`

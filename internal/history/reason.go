@@ -10,8 +10,8 @@ import (
 
 // This file turns failed attempts into readable reasons for the command line, the web page and waiting callers.
 
-// Reason returns why an attempt has failed, or "" if it has not. status is the answer's HTTP status, 0
-// for none; err is the text of the error, and answer the beginning of the body.
+// Reason explains in words why a delivery attempt failed, or returns "" if it succeeded. Its arguments are the HTTP status (0 if there was
+// no response), the error text, and the start of the response body.
 func Reason(status int, err, answer string) string {
 	var address string
 	if strings.HasPrefix(err, "post to ") {
@@ -52,8 +52,7 @@ func Reason(status int, err, answer string) string {
 
 const hungUp = "it closed the connection without an answer"
 
-// clusterService matches the address of a Kubernetes Service. A connection reset at such an address may come from a mesh that requires
-// mTLS.
+// clusterService matches the URL of a Kubernetes Service. If a Service resets a connection, Reason hints at a mesh with strict mTLS.
 var clusterService = regexp.MustCompile(`://[^/]+\.svc([.:/]|$)`)
 
 // envoyLostStep matches the error body that an Envoy proxy sends when the step behind it is unreachable or has hung up.

@@ -17,8 +17,8 @@ type Run struct {
 	Definitions map[string]string `json:"definitions,omitempty"`
 }
 
-// NumberAttempts gives each attempt at a step its own number. The engine can record a number twice, because a call that a busy server
-// refuses does not count as an attempt. Workflow calls need no renumbering.
+// NumberAttempts renumbers the attempts at each step, so that 1, 1, 2 becomes 1, 2, 3. Numbers can repeat because the engine does not count
+// a call that a busy server refuses. Workflow calls need no renumbering.
 func (r *Run) NumberAttempts() {
 	type leg struct {
 		branch, subscription string
@@ -53,7 +53,7 @@ type Summary struct {
 	Status     Status            `json:"status"`
 	Error      *Error            `json:"error,omitempty"`
 	Started    time.Time         `json:"started"`
-	// Ended is zero while the run is Unfinished. Updated is the end of its latest activation.
+	// Ended is zero while the run is Unfinished. Updated is when the run last did any recorded work.
 	Ended   time.Time `json:"ended,omitzero"`
 	Updated time.Time `json:"updated"`
 	// Calls counts all attempts. Retries excludes each call's first attempt.
@@ -67,8 +67,8 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if both were recorded.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	// History may lack the run's first entry, which is the one that sets Type. Runs that begin in a sidecar's pod never have a Type, so
-	// outside workflows any recorded call counts as the start.
+	// s.Started is reliable only if the run's first entry was recorded. That entry sets Type, so we check Type. But runs that begin in a
+	// sidecar never have a Type. So if the run is not a workflow, we also accept any recorded call.
 	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }
@@ -76,7 +76,7 @@ func (s *Summary) Took() (_ time.Duration, known bool) {
 // Progress is the per-branch state that Summary.Add needs between calls. A Store saves it as JSON.
 type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
-	// Labelled maps each label that a task has set to its Entry.Labelled time, in Unix microseconds.
+	// Labelled records when a task last set each label, in Unix microseconds, so that the newest value wins.
 	Labelled map[string]int64 `json:"l,omitempty"`
 }
 
@@ -86,8 +86,8 @@ type Standing struct {
 	At     int64  `json:"t"` // Unix microseconds
 	Status Status `json:"s"`
 	Error  *Error `json:"e,omitempty"`
-	// Death remembers a branch's failure after its dead letter is dropped. It is the Seq of the entry that recorded the failure, which
-	// also supplies At and Error.
+	// Death is set when the branch's dead letter has been deleted. At and Error then keep describing the original failure, not the
+	// deletion. Death is the Seq of the entry that recorded that failure.
 	Death int64 `json:"d,omitempty"`
 }
 

@@ -63,7 +63,7 @@ type Query struct {
 	// EndedSince (inclusive) and EndedUntil (exclusive) bound the run's end time. Setting either excludes unfinished runs.
 	EndedSince time.Time `json:"endedSince,omitzero"`
 	EndedUntil time.Time `json:"endedUntil,omitzero"`
-	// Labels must all match. A value such as 19.90 is retried as the number 19.9 if no run has the exact text.
+	// Labels selects runs that have all these labels. If no run has a value such as "19.90", the query looks for "19.9" instead.
 	Labels map[string]string `json:"labels,omitempty"`
 	// SlowerThan selects finished runs that took longer than this.
 	SlowerThan time.Duration `json:"slowerThanNs,omitempty"`

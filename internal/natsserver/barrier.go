@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// With interest retention, each replica drops the messages that match none of the consumers it knows. Messages arrive through the
-// stream's Raft log and consumers through the cluster's, with no ordering between the two. A member that was down or slow can
-// thus drop confirmed messages and still count as current. The messages are lost if that member later becomes their consumer's
-// leader. A barrier orders the two logs by pausing the stream's entries:
+// This file prevents message loss in a NATS cluster. With interest retention, a replica drops a message if it knows of no consumer for it.
+// But messages and new consumers reach a server through two independent Raft logs. A server that was down or slow may thus get a message
+// before its consumer, drop the message, and still count as up to date. If that server later leads the consumer, the message is lost. So a
+// barrier pauses the replica in two cases:
 //
-//   - at a marker, which a client publishes after creating a consumer, until the member has that consumer;
-//   - at startup and at a snapshot, which may hide any number of markers, until the member has all the stream's consumers.
+//   - After creating a consumer, a client publishes a marker message. The replica pauses there until its server has that consumer.
+//   - At startup or after a snapshot, the replica may have missed markers. It pauses until its server has all the stream's consumers.
 //
 // A paused member still writes its Raft log and votes, so the other members are not blocked.
 
@@ -85,7 +85,7 @@ func (all *Barriers) Close() {
 	all.running.Wait()
 }
 
-// Debugf installs a barrier when the server logs monitorStarts. That is the only hook before a new replica applies entries.
+// Debugf installs a barrier when the server logs that a replica is starting. No other hook runs before the replica applies entries.
 func (all *Barriers) Debugf(format string, v ...any) {
 	if format != monitorStarts {
 		return
@@ -95,8 +95,8 @@ func (all *Barriers) Debugf(format string, v ...any) {
 	}
 }
 
-// barrier pauses one stream replica, by moving the read position of its Raft apply queue past the pending entries. Removing the entries
-// instead would keep the server from discarding them when it reverts to a snapshot.
+// barrier pauses one stream replica. It hides the pending Raft entries by moving the apply queue's read position past them. The entries
+// must stay in the queue, so that the server can still discard them if it reverts to a snapshot.
 type barrier struct {
 	*Barriers
 	stream string
@@ -109,7 +109,7 @@ type barrier struct {
 	awaited  []marker      // consumers to wait for; entries stay hidden until this is empty
 }
 
-// marker identifies a consumer that a replica must wait for. The zero value means all of the stream's consumers.
+// marker names a consumer that this server must know before a paused replica may continue. The zero value means all its consumers.
 type marker struct {
 	consumer string
 	created  int64 // Unix nanoseconds; distinguishes consumers that reuse a name
@@ -135,8 +135,8 @@ func (all *Barriers) install(stream, group string) {
 	}
 }
 
-// inspect pauses the Raft apply queue when an entry announces a new consumer. To see each entry, it poses as the queue's size callback,
-// which runs before each append with b.mu held.
+// inspect pauses the replica when a Raft entry announces a new consumer. We install it as the apply queue's callback for measuring entries,
+// only so that it sees each entry. The queue calls it before each append, with b.mu held.
 func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 	if committed != nil {
 		for _, e := range committed.Entries {
@@ -176,7 +176,7 @@ func (b *barrier) await(m marker) {
 	}
 }
 
-// run waits for all awaited consumers, and then makes the queue's entries visible again.
+// run waits until this server knows all the consumers in b.awaited, and then resumes the replica.
 func (b *barrier) run() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -206,8 +206,8 @@ func (b *barrier) waitFor(markers []marker) bool {
 		if !drops || !slices.ContainsFunc(markers, lacks) {
 			return true
 		}
-		// A consumer that was deleted meanwhile will never arrive. So it is also enough to have every consumer that the cluster's leader
-		// knows.
+		// The consumer that we wait for may have been deleted, and would then never arrive. So also stop waiting once this server has all
+		// the consumers that the cluster's leader lists.
 		if cluster = b.askLeader(cluster); cluster != nil && cluster.reached(b.server, own) {
 			return true
 		}
@@ -223,14 +223,14 @@ func (b *barrier) waitFor(markers []marker) bool {
 	return false
 }
 
-// clusterView lists the consumers that a stream had when the cluster's leader was first asked. Consumers created later are not added.
+// clusterView is a snapshot of a stream's consumers, according to the cluster's leader. A paused replica waits to catch up with it.
 type clusterView struct {
 	consumers []string
 	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader gets the stream's consumers from the cluster's leader. Pass nil the first time, and the previous result after that. Later
-// calls only drop deleted consumers, and never add new ones. On failure it returns known.
+// askLeader asks the cluster's leader for the stream's consumers. If the argument is nil, it returns a new snapshot. Otherwise it only
+// removes deleted consumers from the given snapshot. On failure it returns its argument.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // Time out early, as a cluster without a leader never answers.
 	defer cancel()
@@ -247,8 +247,8 @@ func (b *barrier) askLeader(known *clusterView) *clusterView {
 	return known
 }
 
-// reached reports whether server s has caught up with v. Having consumers of the same names is not enough, since one may have been
-// recreated, or a lagging s may itself have supplied v's list. So s must also have applied the cluster's Raft log up to v.index.
+// reached reports whether server s has all of v's consumers, and has applied the cluster's Raft log up to v.index. Comparing names alone
+// could mislead us: a consumer may have been recreated under the same name, or s itself may have supplied an outdated list.
 func (v *clusterView) reached(s *server.Server, own map[string]int64) bool {
 	last, applied, ok := clusterProgress(s)
 	return ok && applied >= min(v.index, last) &&

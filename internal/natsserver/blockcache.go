@@ -6,9 +6,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// This file keeps the NATS server's cache from holding ten seconds' worth of writes. Normally the garbage collector may free a cached 4
-// MiB block. But a block that is read while being written stays pinned until it has been idle for ten seconds. That adds up when records
-// are read but not removed, as in a join.
+// This file limits the memory of the NATS server's message cache. Normally the garbage collector may free a cached 4 MiB block. But if a
+// block is read while it is being written, the server pins it until it has been idle for ten seconds. So when records are read but not
+// removed, as in a join, everything written in the last ten seconds would stay in memory.
 
 const (
 	// keptBlocks is how many full blocks stay cached for slightly lagging readers, in addition to each stream's current block.

@@ -20,8 +20,8 @@ type blocks struct {
 	log   *slog.Logger
 	store server.StreamStore
 
-	// syncing keeps our sync from overlapping the server's periodic one. That one marks a block as synced before its data is on disk,
-	// which would mislead us.
+	// syncing keeps our fsync from overlapping the server's periodic fsync. The server marks a block as synced before the data is on disk,
+	// so we could otherwise skip a block that is not safe yet.
 	syncing *sync.Mutex
 	synced  uint64 // the last sequence that is on the disk; guarded by syncing
 	// gated is true once a gate holds back the stream's acks and deliveries until we have synced. Before that, the stream must fsync each
@@ -36,8 +36,8 @@ type blocks struct {
 	failure                 *error
 	stored                  *server.StorageUpdateHandler
 	syncAlways, syncOnFlush *atomic.Bool
-	// oldest is the index of the first block that may have unsynced writes. The shared flag means that we fsync for the stream. Hold both
-	// syncing and mu to change either field.
+	// oldest is the index of the first block that may have unsynced writes. shared is true while we, not the server, fsync the stream. To
+	// change either field, lock both b.syncing and b.mu.
 	oldest uint32
 	shared bool
 }
@@ -75,8 +75,9 @@ func (b *blocks) mayShare() bool {
 	return b.mayShareLocked()
 }
 
-// mayShareLocked reports whether it is safe to batch this stream's fsyncs. It is not if new messages evict old ones: the eviction could
-// reach the disk first, and a power failure would lose both. Nor is it with atomic publishes, which change the sync mode themselves.
+// mayShareLocked reports whether it is safe to batch this stream's fsyncs. Batching is unsafe if new messages evict old ones: the eviction
+// could reach the disk first, and a power failure would then lose both messages. It is also unsafe if the stream allows atomic publishes,
+// because those change the sync mode themselves.
 func (b *blocks) mayShareLocked() bool {
 	c := b.config
 	return b.options.SyncAlways && !b.options.AsyncFlush && c.Replicas == 1 && !c.AllowAtomicPublish &&
@@ -86,7 +87,7 @@ func (b *blocks) mayShareLocked() bool {
 // maxUnsynced is an upper bound on the number of 8 MB blocks that a stream fills during one sync.
 const maxUnsynced = 32
 
-// takeOver makes b responsible for syncing the stream. If msgBlock has unexpected fields, it panics now rather than during a sync.
+// takeOver makes b responsible for the stream's fsyncs. It first checks the server's msgBlock type, to panic now rather than mid-sync.
 func (b *blocks) takeOver() {
 	blockOf(reflect.New(b.list.Type().Elem().Elem()).Elem())
 	b.mu.Lock()
@@ -125,8 +126,8 @@ func (b *blocks) afterStoring(do func(sequence uint64)) {
 	}
 }
 
-// wantTending reports whether to run a sync even though no client waits for one. It may be needed to flush the last block, or to turn the
-// server's fsync per write off again.
+// wantTending reports whether the stream needs a call to b.sync although no client is waiting. It does if its last block has unsynced
+// writes. It also does if the server has gone back to an fsync per write, because b.sync turns that off.
 func (b *blocks) wantTending() bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -161,11 +162,11 @@ func (b *blocks) sync(tidy bool) (last uint64, err error) {
 	return last, err
 }
 
-// unsynced returns the files that the caller has to sync, the oldest first, and the last sequence in them.
+// unsynced returns the files that need an fsync, oldest first, and the sequence number of their last message. The caller must sync them.
 func (b *blocks) unsynced(tidy bool) (files []blockFile, last uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// Turn off the server's own sync per write. This is checked each time, because every stream update turns it back on.
+	// Stop the server from doing its own fsync after each write. Every stream update turns that back on, so check each time.
 	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() {
 		b.syncOnFlush.Store(true)
 		b.syncAlways.Store(false)

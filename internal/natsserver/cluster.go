@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// This file reads a server's private cluster state. Its unexported functions may panic, so they must be called through reach.
+// This file reads a server's private cluster state. Wrap calls to its unexported functions in reach(), which recovers their panics.
 
 // pauseTimeout is how long Shutdown waits for the consumers to apply their Raft entries.
 const pauseTimeout = 10 * time.Second
@@ -88,7 +88,7 @@ func catchesUp(node server.RaftNode) bool {
 	return !field(v, "catchup").IsNil()
 }
 
-// applies reports whether committed entries are queued, or being applied.
+// applies reports whether a Raft node still has committed entries to apply.
 func applies(node server.RaftNode) bool {
 	queue := reflect.ValueOf(node.ApplyQ()).Elem()
 	mu := pointer[sync.Mutex](queue, "Mutex")

@@ -13,8 +13,8 @@ import (
 // the other files' assumptions about the server. Shared syncs require an exact version; see powerCutVersions.
 const knownVersion = "2.15."
 
-// reach calls the given function, which may access the server's private fields. reach returns an error if the server's version or
-// fields are unexpected.
+// reach safely runs a function that accesses the NATS server's private fields. It returns an error if the server's version is unknown, or
+// if the function panics because a field has changed.
 func reach(use func()) (err error) {
 	if !strings.HasPrefix(server.VERSION, knownVersion) {
 		return fmt.Errorf("the server has version %s, and only %sx is known", server.VERSION, knownVersion)

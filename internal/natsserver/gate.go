@@ -28,14 +28,14 @@ type gate struct {
 	tidy        bool      // the next sync must also cover removals, which no client waits for
 }
 
-// The gate keeps an entry out of the outbox by reporting a fake size (refused) that exceeds the outbox's limit.
+// We limit the size of the stream's send queue to outboxLimit. To make the queue reject a message, we report its size as "refused".
 const (
 	outboxLimit = 1
 	refused     = 2
 )
 
-// A message on an idle stream is synced at once, not batched. A stream counts as idle after (last sync's duration) * min(messages in that
-// sync, longestPause). A larger batch means a longer wait, because more messages are likely to follow.
+// A message on an idle stream is synced at once, not batched. After a large batch, more messages are likely, so the stream takes longer to
+// count as idle. If the last fsync took 2 ms and covered 5 messages, the stream is idle after 5 * 2 ms. longestPause caps the multiplier.
 const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
@@ -73,8 +73,8 @@ func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	return refused
 }
 
-// stored is called for each message before the stream confirms it. An isolated message is synced inline, which avoids the latency
-// of waking and scheduling another goroutine.
+// stored is called for each new message before the stream sends the publish ack. If the stream was idle, it runs the fsync right here,
+// which is faster than waking another goroutine.
 func (g *gate) stored(sequence uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -89,8 +89,8 @@ func (g *gate) stored(sequence uint64) {
 	}
 }
 
-// tend flushes an idle stream's deletions to disk. A busy stream needs no help, because each new message causes a sync. It reports whether
-// the stream was busy since the last call.
+// tend starts an fsync if an idle stream has deletions that are not on disk yet. On a busy stream, the fsyncs for new messages cover them.
+// tend reports whether any message was stored since its last call.
 func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
@@ -121,7 +121,7 @@ func (g *gate) run() {
 	g.running = false
 }
 
-// syncOnce syncs and then releases the entries that were waiting. g.mu must be held, and is unlocked during the sync.
+// syncOnce runs one fsync, then sends the acks and deliveries that waited for it. g.mu must be held, and is unlocked during the fsync.
 func (g *gate) syncOnce() {
 	entries, tidy := g.held, g.tidy
 	g.held, g.tidy = g.spare, false
@@ -141,8 +141,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered spares deliveries another wait if their messages are already on disk, by moving them from g.held to entries. They may
-// overtake waiting publish acks, but nothing else.
+// takeCovered looks at the deliveries that were queued during the last fsync. Those whose messages are already on disk need not wait for
+// the next fsync, so it moves them from g.held to the result. A delivery may overtake queued publish acks, but nothing else.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {
@@ -181,13 +181,13 @@ func (l entryLayout) ofConsumer(entry unsafe.Pointer) bool {
 	return *(*unsafe.Pointer)(unsafe.Add(entry, l.consumer)) != nil
 }
 
-// deliversUpTo reports whether an entry delivers a message with the given sequence or a lower one.
+// deliversUpTo reports whether an outgoing message is a delivery to a consumer, with a sequence number <= last.
 func (l entryLayout) deliversUpTo(entry unsafe.Pointer, last uint64) bool {
 	sequence := *(*uint64)(unsafe.Add(entry, l.sequence))
 	return l.ofConsumer(entry) && sequence > 0 && sequence <= last
 }
 
-// confirms reports whether an entry is a publish confirmation. Unlike the status of a pull request, a confirmation has no headers.
+// confirms reports whether an outgoing message is a publish ack. Status replies to a consumer's fetch look similar, but have headers.
 func (l entryLayout) confirms(entry unsafe.Pointer) bool {
 	return !l.ofConsumer(entry) && len(*(*[]byte)(unsafe.Add(entry, l.headers))) == 0
 }

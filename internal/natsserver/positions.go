@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// positionInterval is how often a busy stream's consumers save their positions. NATS would save ten times as often, with two fsyncs each,
-// which can cost more than the messages. Saving late is safe: no message waits for it, and acked messages are deleted anyway.
+// positionInterval is how often a busy stream's consumers save their progress to disk. NATS would save ten times as often, with two fsyncs
+// each, which can cost more than storing the messages. The delay is safe: nothing waits for a save, and acked messages are deleted anyway.
 const positionInterval = time.Second
 
 // positions limits how often a busy stream's consumers save their state to disk. A consumer requests a save by signalling its writer
@@ -83,8 +83,7 @@ func pace(store reflect.Value) pacedConsumer {
 	return c
 }
 
-// passOn forwards the consumer's pending save request, if any, to its writer goroutine. If "release" is true, it also ends the
-// throttling.
+// passOn lets the consumer save its state to disk now, if it has asked to. If release is true, later saves are no longer delayed.
 func (c pacedConsumer) passOn(release bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,17 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// With SyncAlways, the server syncs serially after every message and every removal. Replicated streams use another mode,
-// syncOnFlush, which syncs replaced files but not appends. ShareSyncs puts single-replica streams into that mode, and holds back
-// their output until it is on disk:
+// This file lets many messages share one fsync. With SyncAlways, the server does an fsync for every message and every removal, one at a
+// time. Replicated streams use a cheaper mode, syncOnFlush, which syncs when a file is replaced but not after an append. ShareSyncs puts
+// single-replica streams into that mode and does the fsyncs itself. Publish acks and deliveries wait until their messages are on disk:
 //
 //	publish --> append to a block --> confirmation --.
 //	                  '--> consumer --> delivery ----+--> gate: wait for a sync of the blocks --> client
 //
-// No client can thus act on a message that a power failure could lose, and a message is acked only after the message that it
-// produced is confirmed. A removal may be lost, which causes a redelivery. A consumer's position may lag (positions.go), or be
-// ahead of a stream that lost unconfirmed messages. The server corrects the latter at startup
-// (consumer.reconcileStateWithStream).
+// So no client ever sees a message that a power failure could lose. And a client acks a message only after any message that it published in
+// response is on disk. A power failure can still undo a removal, which causes a redelivery. It can also leave a consumer's saved position
+// too old (positions.go), or beyond the end of a stream that lost unsynced messages. The server repairs a position beyond the end at
+// startup (consumer.reconcileStateWithStream).
 
 // tendInterval is how often ShareSyncs looks for new streams and for unsynced deletions. A new stream syncs every write itself
 // until ShareSyncs finds it.
@@ -66,14 +66,14 @@ func shareSyncs(s *server.Server, version string, log *slog.Logger) (stop func()
 	}
 }
 
-// tended holds the state of one stream that uses shared syncs.
+// tended holds the state of one stream whose fsyncs we batch.
 type tended struct {
 	gate      *gate
 	positions *positions
 }
 
-// tend turns on batched fsyncs for new streams, and does the periodic upkeep of all streams that have them. Pass the result as known in
-// the next call.
+// tend turns on batched fsyncs for new streams. For all batched streams, it also flushes deletions and lets consumers save their state. It
+// returns those streams. Pass that map to the next call.
 func tend(s *server.Server, known map[unsafe.Pointer]tended, log *slog.Logger) map[unsafe.Pointer]tended {
 	all := make(map[unsafe.Pointer]tended, len(known))
 	for _, stream := range fileStreamsOf(s) {

@@ -1,5 +1,6 @@
-// Package scope derives the Idempotency-Keys of calls. Dispatchers and sidecars share it, so that a step gets the same key from
-// either. The hash must never change, because scopes are stored in records and steps remember keys.
+// Package scope derives the Idempotency-Key header of each call from a scope, which is a hash that identifies a run or a part of one.
+// Dispatchers and sidecars both use this package, so a step gets the same key from either. Never change the hash function: scopes are
+// stored in records, and steps remember keys.
 package scope
 
 import (
@@ -11,13 +12,13 @@ import (
 
 const sumBytes = 16
 
-// Length is the number of characters of a scope.
+// Length is the length of the strings that Of and Within return.
 const Length = (sumBytes*8 + 5) / 6
 
-// Of hashes texts into a top-level scope, encoded as base64url.
+// Of returns a hash of the given strings, encoded as base64url.
 func Of(texts ...string) string { return Within("", texts...) }
 
-// Within derives a nested scope from an outer scope and texts.
+// Within is like Of, but also mixes in an earlier hash. For example, it derives the hash for a part of a run from the run's hash.
 func Within(outer string, texts ...string) string {
 	var text [Length]byte
 	s := sum('s', outer, texts)

@@ -53,8 +53,8 @@ type brokers struct {
 	payloads   atomic.Pointer[claimcheck.Checkroom]
 	logger     *slog.Logger
 
-	// wanted is the configuration in the YAML files. It becomes active once all its backends are open. The homes field gives each log's
-	// backend under the active configuration.
+	// wanted is the configuration in the YAML files. Once all its backends are open, it is copied to active. homes says which backend each
+	// log should be on, according to the active configuration.
 	wanted, active atomic.Pointer[manifest.Config]
 	homes          atomic.Pointer[backends.Homes]
 	opening        sync.Mutex    // held while backends are opened or closed, and while active changes
@@ -94,7 +94,7 @@ func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *
 	return b
 }
 
-// open opens the backends that the files name, and earlier backends that still have logs.
+// open opens the configured backends, and any previously configured backends that still store logs.
 func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	if err := b.openWanted(ctx); err != nil {
@@ -111,8 +111,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// An unordered log can start while a former backend is down, because new events may overtake those stored there. Any other
-			// failure to open a backend stops startup.
+			// A backend that cannot be opened normally stops startup. The exception is a backend that an unordered log is moving away from.
+			// New events may overtake the events left there, so we can start now and retry that backend later.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}
@@ -154,8 +154,8 @@ func (s *state) withFormerBackends(c *manifest.Config) *manifest.Config {
 
 var errNoAddress = errors.New("the state file lacks its address")
 
-// openEarlier opens a previously used backend that still has logs, with the settings in the state file. Older state files may lack them,
-// so it falls back to c's section for the same backend.
+// openEarlier opens a backend that is no longer selected but still stores logs. It takes the connection settings from the state file. Older
+// state files may lack those settings, and it then takes them from c.
 func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config) error {
 	spec := b.state.Brokers[id]
 	if spec.Kind == "" {
@@ -266,7 +266,7 @@ func (b *brokers) growing(t *channel.Table) bool {
 	return slices.ContainsFunc(t.Channels, func(c *channel.Channel) bool { return b.state.Places[c.Log().Name].Growing > 0 })
 }
 
-// grown starts routing records to new partitions, which must already exist with all their groups. The caller holds the
+// grown starts routing records to newly added partitions. The partitions and their consumer groups must already exist. The caller holds the
 // reconciler's lock.
 func (b *brokers) grown(t *channel.Table) error {
 	changed := false
@@ -414,7 +414,7 @@ func (b *brokers) moves() []*move {
 	return moves
 }
 
-// savePlaces saves the new placement of each log in the state, and then applies it to the swap backend.
+// savePlaces records in the state file which backends each moving log is now on. It then tells b.swap to route the logs accordingly.
 func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 	b.reconciler.mu.Lock()
 	defer b.reconciler.mu.Unlock()

@@ -48,7 +48,7 @@ func (l *claimLedger) SetStores(urls []string) error {
 	return l.state.save()
 }
 
-// openClaims opens the payload stores, and returns the engine's Claims.
+// openClaims opens the stores for large event payloads, and returns the settings with which the engine uses them.
 func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claims, error) {
 	c := p.set.Config.ClaimCheck
 	keys, err := p.state.keys()
@@ -95,7 +95,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	return channel.NewClaims(channel.ClaimsConfig{Room: p.claims.Room(), LinkBase: p.base(), SpoolDir: p.Data})
 }
 
-// syncsPayloads reports whether to fsync payload files. That is needed if the records that refer to them survive a power loss.
+// syncsPayloads reports whether to fsync payload files. If the broker's records survive a power loss, their payloads must too.
 func syncsPayloads(c *manifest.Config) bool {
 	return c.NATS.SyncAlways || onExternalBackend(c)
 }

@@ -45,7 +45,8 @@ type Config struct {
 	ShowPayloads bool
 	// Drain is how long events in flight may take to finish at shutdown.
 	Drain time.Duration
-	// SlipKey is the path of the Ed25519 key that signs routing slips. It is optional. A missing file is created.
+	// SlipKey is the optional path of an Ed25519 key, which is created if missing. The key signs routing slips, which tell a sidecar to run
+	// several steps inside its pod.
 	SlipKey string
 	// Zone, if set, is the zone that the process runs in. LocalPods in the same zone are preferred.
 	Zone    string

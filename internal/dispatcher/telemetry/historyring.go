@@ -22,7 +22,7 @@ type lane struct {
 	since       int64 // entries are complete from this time on; 0 if none has been evicted
 }
 
-// When the ring has too many namespaces, it first evicts from those that have been inactive for idleLane.
+// idleLane is how long a namespace must be inactive before the ring evicts its data first, when there are too many namespaces.
 const idleLane = int64(time.Hour)
 
 // chunk is a sequence of encoded hops. It is append-only, so it can be read while hops are added.
@@ -58,7 +58,8 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	return nil
 }
 
-// isCrowded reports whether new namespaces must share a lane. Lanes are limited, because each wastes the unused end of its last chunk.
+// isCrowded reports whether the ring has too many namespaces to give a new one its own list of chunks. The number of lists is limited,
+// because each list wastes the unused end of its last chunk.
 func (r *ring) isCrowded() bool { return len(r.lanes) > r.limit/2 }
 
 func (r *ring) laneOf(namespace []byte, now int64) *lane {
@@ -131,7 +132,7 @@ func (c chunk) firstEnd() int64 {
 	return 0
 }
 
-// entry is a hop in a chunk.
+// entry is one encoded delivery attempt, as read from a chunk.
 type entry struct {
 	key      uint64
 	troubled bool

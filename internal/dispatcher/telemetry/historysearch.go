@@ -41,7 +41,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	}
 	c.ID, c.Source, c.Type = cut(c.ID), cut(c.Source), cut(c.Type)
 	limit := cmp.Or(c.Limit, adminapi.DefaultLimit)
-	// Widen the search until the page is full. n IDs may yield fewer than n events, because steps can give one event several IDs.
+	// Steps can change an event's ID, so 100 IDs may belong to far fewer than 100 events. Search for more IDs until the page is full.
 	for names := 2 * limit; ; names *= 4 {
 		q := search{namespace: c.Namespace, rings: rings, attempts: attempts}
 		all := q.findNames(&c, names)
@@ -58,8 +58,8 @@ func (q *search) visible(h *head) bool {
 	return q.namespace == "" || string(h.namespace) == q.namespace
 }
 
-// findNames fills q.names with the source and ID of the events that match c. It may keep only the newest minNames, and reports whether it
-// kept all.
+// findNames fills q.names with the source and ID of the events that match c. If more than minNames events match, it may leave out the older
+// ones. It then returns false.
 func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	if names := c.Events.EventNames(); names != nil {
 		q.names = make(map[eventName]int64, len(names))
@@ -115,7 +115,7 @@ func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	return wanted.first == 0
 }
 
-// addRelatives extends q.names with the replies to the events found, and with the events that they are replies to.
+// addRelatives follows events whose ID changed because a step replied with a new one. It adds their earlier and later IDs to q.names.
 func (q *search) addRelatives() {
 	type answer struct {
 		to, from eventName

@@ -12,7 +12,7 @@ type shard struct {
 	recent, troubled, sampled ring
 	// share is the sampling rate scaled to 2^64. An event is sampled if its key is below share.
 	share uint64
-	// trouble is a direct-mapped cache of the keys of events that recently failed, were retried or were slow.
+	// trouble caches the keys of events that recently failed, were retried or were slow, so that we keep all their attempts for longer.
 	trouble [512]uint64
 }
 
@@ -64,8 +64,8 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns the shard's chunks as several lists, each newest first. None of the namespace's entries after since (Unix nanoseconds) has
-// been evicted; 0 means that none has at all.
+// all returns the shard's chunks as several lists, each newest first. It also returns the time, in Unix nanoseconds, since which the
+// namespace's history is complete. That time is 0 if nothing has been evicted.
 func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

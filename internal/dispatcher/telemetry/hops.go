@@ -52,8 +52,8 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: cmp.Or(h.Pod, h.Result.Pod), Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
-	// An edit of the flow made the event skip a step or end early. Nothing was called, so report success. Do not use the subscription's
-	// step name, which may now be an unrelated step's.
+	// The flow was edited, so the event skipped a step or ended early. No call was made, and we show that as a success. Replace the step's
+	// name too, because the subscription may now call an unrelated step.
 	switch h.Halt {
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK

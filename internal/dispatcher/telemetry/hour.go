@@ -14,8 +14,8 @@ import (
 //	each call of a step --> meter.add -----------------> hour --> /api/v1/hours
 //	once a minute, or when somebody scrapes --> lags --'
 //
-// maxHours limits how many steps have per-minute statistics, to about 4 MiB in total. budget.Usage may admit 50% more, to be fair
-// to other namespaces. A step that has been idle for an hour gives up its statistics to make space.
+// maxHours limits how many steps have per-minute statistics (about 4 MiB in total). Another 50% is in reserve, so that one namespace
+// cannot crowd out the others. To make space, we delete the statistics of steps that have been idle for an hour.
 const maxHours = 4096
 
 // hour is a ring buffer with one slot per minute, plus one for the current minute.
@@ -57,7 +57,7 @@ func (h *hour) read(now time.Time) (calls, failed, lag [adminapi.HourMinutes]int
 	return calls, failed, lag
 }
 
-// hours allocates hour buffers, up to maxHours.
+// hours allocates the buffers that each hold one step's statistics for the last hour. maxHours limits their number.
 type hours struct{ taken budget.Usage }
 
 // take allocates a buffer for one step's statistics, or returns nil if the limit maxHours does not allow another.
@@ -97,7 +97,7 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 	}
 }
 
-// setHour replaces the meter's hour buffer, and reports whether it had one before.
+// setHour sets the buffer for the step's per-minute statistics. It reports whether the meter already had a buffer.
 func (m *meter) setHour(h *hour) (had bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

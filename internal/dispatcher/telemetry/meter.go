@@ -102,17 +102,17 @@ const (
 	meterParts = int(time.Minute/meterPart) + 1
 )
 
-// part is one bucket of a meter.
+// part holds a step's call counts for one five-second period.
 type part struct {
 	at                           int64 // the bucket's Unix time divided by meterPart
 	calls, failed, inPod, direct int64
 	took                         time.Duration
 }
 
-// Idle meters are deleted each time forgetMeters new meters have been added.
+// forgetMeters is the number of new meters after which we look for idle meters to delete.
 const forgetMeters = 1000
 
-// of returns the meter of h's step. The parameter "known" caches the result between calls.
+// of returns the call statistics of h's step. To save a map lookup next time, it caches the result in the given pointer.
 func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 	key := meterKey(h.Subscription, h.Identity)
 	if m := known.Load(); m != nil && m.key == key && !m.forgotten.Load() {
@@ -170,7 +170,7 @@ func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
 	return all
 }
 
-// secondsCounted returns how many seconds the buckets of the last minute cover.
+// secondsCounted returns how many seconds the "last minute" statistics really cover: just under 60, or fewer if counting began recently.
 func secondsCounted(began, now time.Time) float64 {
 	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the newest bucket is incomplete
 	return max(time.Second, min(counted, now.Sub(began))).Seconds()
@@ -231,13 +231,13 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 	return m.slow(h.CallTime() - h.ColdStart)
 }
 
-// A call is slow if it takes more than slowTimes its step's average, and at least minSlow.
+// A call counts as slow if its duration is above slowTimes * (the step's average duration), and is at least minSlow.
 const (
 	slowTimes = 4
 	minSlow   = 100 * time.Millisecond
 )
 
-// slow reports whether a call was unusually slow, and updates the usual duration.
+// slow reports whether a call took much longer than the step's moving average, and then updates that average.
 func (m *meter) slow(took time.Duration) bool {
 	const learn = 16 // the average spans about this many calls
 	if m.usual == 0 {

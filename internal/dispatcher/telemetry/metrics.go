@@ -71,8 +71,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// Use Knative's labels, so that existing dashboards work. This applies to the constant labels, and to the second row of labels
-			// below.
+			// These two labels, and those from "kn_channel_name" on, match Knative's, so that existing dashboards work.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",
@@ -139,7 +138,7 @@ func (m *Metrics) Tell(l *slog.Logger) { m.trouble = newTrouble(l) }
 // are logged, and must not block. TellLost must be called after Tell and before the first Hop.
 func (m *Metrics) TellLost(f func(Lost)) { m.trouble.lost = f }
 
-// Remember makes m record hops in h. It must be called before the first Hop.
+// Remember makes m record delivery attempts in the given History. Call it before the first call to m.Hop.
 func (m *Metrics) Remember(h *History) { m.history = h }
 
 // Close logs the failures that have not been logged yet.

@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// Quotas registers the metric of used-up quotas.
+// Quotas registers the metric that shows which namespaces have exceeded a storage quota.
 func Quotas(reg prometheus.Registerer, d *channel.Dispatcher) { reg.MustRegister(quotas{d}) }
 
 type quotas struct{ d *channel.Dispatcher }

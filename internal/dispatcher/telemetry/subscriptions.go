@@ -37,8 +37,8 @@ const (
 	standingsWait = 3 * time.Second
 	// standingsTimeout limits one refresh.
 	standingsTimeout = time.Minute
-	// These keep refreshes from overloading the backend. After one that took d, Run pauses for standingsRest*d. It then waits for a
-	// Prometheus scrape, but no longer than max(historyRest*d, 1 minute).
+	// The slower the backend answers, the less often Run queries it. After a query that took 2 s, Run starts the next one at least 8 s
+	// later (standingsRest). If Prometheus does not scrape, Run waits another 100 s (historyRest), and always at least a minute.
 	standingsRest = 4
 	historyRest   = 50
 )

@@ -23,7 +23,7 @@ import (
 //	successful hop                            --> failingTarget --> logDue --> "... is well again after 6m2s; ..."
 type trouble struct {
 	logger *slog.Logger
-	// lost, if set, is called whenever failed events without a dead letter sink are logged.
+	// lost is an optional callback for events that failed permanently and reached no dead letter sink. It runs when they are logged.
 	lost func(Lost)
 	seed maphash.Seed
 	// open mirrors len(targets), so that a successful delivery can skip the lock while nothing is failing.
@@ -38,9 +38,9 @@ type trouble struct {
 	closed  bool
 }
 
-// Limits on failure tracking. The two maximums are soft: budget.Usage allows 50% more, so that one namespace cannot crowd out the others.
+// Limits on failure tracking. Each maximum has another 50% in reserve, so that one namespace cannot crowd out the others.
 const (
-	// maxWaiting limits how many waiting events are tracked. Further events are not counted.
+	// maxWaiting limits how many events we track while they wait for a retry. Further events are not counted.
 	maxWaiting = 100_000
 	// maxFailingTargets limits how many failing targets are tracked.
 	maxFailingTargets = 20_000

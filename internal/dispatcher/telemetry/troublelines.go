@@ -26,7 +26,7 @@ const (
 	lasting = 10 * time.Second
 	// remembered is how long after a recovery a new failure counts as a recurrence.
 	remembered = 10 * time.Minute
-	// forgotten is how long after its last failure we stop tracking a target that was logged as failing.
+	// forgotten is how long we keep tracking a target that was logged as failing, counted from its last failure.
 	forgotten = 24 * time.Hour
 )
 
@@ -40,7 +40,7 @@ func nextLine(now time.Time, pause *int) time.Time {
 	return now.Add(d)
 }
 
-// logDue writes the lines that are due, and forgets targets that are old.
+// logDue writes the pending log lines about failures and recoveries. It stops tracking targets whose last failure was long ago.
 func (t *trouble) logDue() {
 	now := time.Now()
 	t.mu.Lock()
@@ -99,7 +99,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s %s after %s: %s", s.what, state, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// Keep a flapping target out of the log: until logAt, a new failure is logged only if it persists.
+		// A flapping target would flood the log. So if it fails again before logAt, we log that only if it keeps failing.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:
@@ -107,7 +107,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 	case s.logged && !now.Before(s.logAt) && s.last.After(s.loggedAt):
 		t.logFailing(s, now)
 	case s.logged, len(s.waiting) == 0 && s.final.all != [3]int{}:
-		// Log nothing: the failure has already been logged, by logFailing or by logFinal.
+		// This failure is already in the log, so do not repeat it.
 	case now.Sub(s.since) >= lasting, now.Sub(s.since) >= logInterval/2 && !now.Before(s.logAt):
 		t.logFailing(s, now)
 	}
@@ -139,7 +139,7 @@ func (t *trouble) prune(s *failingTarget, now time.Time) {
 	}
 }
 
-// waits returns a text that says how many events wait, and until when.
+// waits describes a target's pending retries for a log line, such as "3 events wait; next try now".
 func (t *trouble) waits(s *failingTarget, now time.Time) string {
 	t.prune(s, now)
 	var first time.Time
@@ -204,7 +204,7 @@ func (t *trouble) logFinal(s *failingTarget, now time.Time) {
 	s.final.unlogged, s.final.logAt = [3]int{}, nextLine(now, &s.final.pause)
 }
 
-// reportLost calls t.lost for the newly failed events that reached no dead letter sink.
+// reportLost tells the callback t.lost how many events failed permanently since the last log line and reached no dead letter sink.
 func (t *trouble) reportLost(s *failingTarget) {
 	if t.lost == nil {
 		return

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxMerged is the maximum number of flows to query separately and merge. With more flows, the flow index is not used.
+	// maxMerged is the most flows that a query may cover and still use the flow index, which needs a separate scan for each flow.
 	maxMerged = 200
 	// To find the most selective index, reader.plan counts each index's matches up to fewRuns. If all indexes reach that number, it counts
 	// again, up to manyRuns.
@@ -28,8 +28,8 @@ type selection struct {
 	from  string
 	terms []string
 	args  []any
-	// order is the alias of the table whose index drives the query. Use it for the columns namespace, flow, started and n, which can then
-	// be read from the index alone.
+	// order is the alias of the table whose index the query scans. Prefix the columns namespace, flow, started and n with this alias, so
+	// that the database reads them from the index and need not fetch the row.
 	order string
 }
 
@@ -93,7 +93,7 @@ func (s *selection) ofGroups(q *history.Query) *selection {
 	return s.inTime(q)
 }
 
-// span is a range of an index in which runs are ordered by start time.
+// span is a part of an index to scan, such as all runs with one status. Within that part, the runs are ordered by start time.
 type span struct {
 	// index names the index to use. It is the part of the name after "sidestep_runs_", or one of the constants byLabel and byNumber.
 	index, term string
@@ -115,7 +115,7 @@ func (d *dialect) inSpan(p span, q *history.Query) *selection {
 	return s.inTime(q)
 }
 
-// choose selects the runs in a span that match q.
+// choose builds the FROM and WHERE clauses that scan the index range p for runs that match q.
 func (d *dialect) choose(p span, q history.Query) *selection {
 	s := d.inSpan(p, &q)
 	switch p.index { // drop the filter that the index range p already applies; repeating it could force a sort
@@ -143,7 +143,7 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 	return s
 }
 
-// withLabels adds q's label filters, except the filter that the span already covers.
+// withLabels adds a condition for each of q's labels. If p scans the index for one of the labels, that label needs no condition.
 func (s *selection) withLabels(p span, q *history.Query) *selection {
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
 		if p.index != byLabel || p.args[0] != history.Fit(name) {
@@ -172,8 +172,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	// The flow index wins only if the flow has few runs, because the other indexes can filter by flow too. So it competes only in the
-	// first round, which counts up to fewRuns.
+	// The other indexes can filter by flow too, so the flow index is better only for a flow with few runs. Consider it in the first
+	// comparison below, but not in the second.
 	if narrows {
 		all = append(all, flows)
 	}
@@ -206,8 +206,8 @@ func (r *reader) resolveNumbers(q *history.Query) error {
 	return nil
 }
 
-// spansEndedSince returns the index ranges to scan for runs that ended since the given time. Only start times and duration buckets (paces)
-// are indexed. So for each bucket, the range starts earlier by that bucket's longest duration.
+// spansEndedSince returns the index ranges to scan for runs that ended since the given time. End times are not indexed, but start times and
+// duration buckets are. For example, a run that took at most a minute and ended after 12:00 must have started after 11:59.
 func spansEndedSince(since time.Time) []span {
 	recent := since.Add(-paces[0]).UnixMicro()
 	spans := []span{{"started", "r.started >= ?", []any{recent}}}
@@ -228,8 +228,8 @@ func plansOf(q *history.Query) (plans [][]span) {
 	}
 	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
 		var spans []span
-		// Scan the duration buckets from slowest to fastest. Only the last one has runs that are too fast to match, and a page that is
-		// full by then lets us skip most of it.
+		// Scan the fastest duration bucket last, because it alone may contain runs that are too fast to match. If the slower buckets have
+		// already filled the page, we can skip most of that bucket.
 		for pace := len(paces); pace >= least; pace-- {
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
@@ -281,9 +281,9 @@ func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ e
 	return spans, len(spans) <= maxMerged, err
 }
 
-// spansOfID returns the index ranges of the runs with this event ID or, failing that, this $workflow.id. Workflow IDs are random, so
-// indexing them directly would cost a page write per run. The index therefore groups runs into blocks of 12000 first, and the query must
-// probe every block. Every 64 blocks, it skips ahead over empty ones.
+// spansOfID returns the index ranges of the runs with this event ID. If there are none, it looks the ID up as a $workflow.id. Workflow IDs
+// are random, so a plain index would cost a page write per run. Our index is therefore sorted by block (12000 consecutive runs) first, and
+// the query looks for the ID in every block. At every 64th block, it jumps to the next block that has any runs.
 func (r *reader) spansOfID(id string) (spans []span, err error) {
 	sent := uuid.Validate(id) != nil
 	if !sent {

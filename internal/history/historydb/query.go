@@ -160,8 +160,8 @@ func (r *reader) count(sums map[history.Count]int64, q history.Query, by history
 	return nil
 }
 
-// countLabelled counts runs by label without reading the rows of completed runs. It first counts every match as completed, and
-// then corrects for the few runs with another status.
+// countLabelled counts the runs that have a label. The label index lacks the status, and reading each run's row would be slow. So it first
+// counts all matches as completed, which most are. It then looks up the few other runs and corrects the counts.
 func (r *reader) countLabelled(sums map[history.Count]int64, label span, q history.Query, by history.Grouping) error {
 	for rest := q; len(sums) <= maxGroups; { // Query each time period separately, because GROUP BY would sort all label rows.
 		c, period := history.Count{Status: history.Completed}, rest

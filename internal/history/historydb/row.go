@@ -38,8 +38,8 @@ const (
 
 var selectRuns = "SELECT r." + strings.ReplaceAll(readColumns, ", ", ", r.") + " FROM "
 
-// paces are the bounds of the duration buckets by which runs are indexed, at round numbers that users query. Rows store a bucket's number,
-// so never change this list. Indexing exact durations would cost a page write per run, and lose the order by start time.
+// paces are the bounds of the buckets by which runs' durations are indexed. They are round numbers, as in users' queries. An index of exact
+// durations would cost a page write per run, and would not be ordered by start time. Never change this list: rows store positions in it.
 var paces = []time.Duration{
 	20 * time.Millisecond, 50 * time.Millisecond, 100 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 500 * time.Millisecond,
 	time.Second, 2 * time.Second, 3 * time.Second, 5 * time.Second, 10 * time.Second, 20 * time.Second, 30 * time.Second,
@@ -89,8 +89,8 @@ func (r *row) addTo(l *load) {
 		r.progress(), r.activations, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
 }
 
-// progress encodes r.Progress for its column, normally as JSON. A completed run with one branch needs only its sequence number, because
-// other columns hold the rest.
+// progress encodes r.Progress for the database, normally as JSON. For a completed run with one branch it stores only the branch's Seq,
+// because the other fields can be rebuilt from other columns.
 func (r *row) progress() string {
 	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && r.Progress.Labelled == nil && b == r.completedWith(b.Seq) {
 		return strconv.FormatInt(b.Seq, 10)

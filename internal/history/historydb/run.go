@@ -87,8 +87,8 @@ func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 	})
 }
 
-// activationsAtEnd returns the names of a run's first (ASC) or last (DESC) history entries. It leaves out their contents, which are too
-// large to sort.
+// activationsAtEnd returns the names of a run's first history entries if direction is "ASC", or of its last entries if it is "DESC". It
+// does not select the entries' contents, because the database would then have to sort all that data.
 func (r *reader) activationsAtEnd(run *row, direction string, limit int64, skip int) (names []any, err error) {
 	var sum int64
 	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ? OFFSET ?", direction)

@@ -46,8 +46,8 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		// Normally all later entries of an erased run are ignored. But this run may still be redriven, which must be recorded. So ignore
-		// only the entries up to its last update.
+		// An erased run must not reappear, so we normally ignore all entries that arrive for it later. But a dead letter can be redriven,
+		// and history should show that new work. So if the run may be a dead letter, ignore only entries up to its last update.
 		if r.Status == history.Dead || r.Status == history.Unknown {
 			through = r.Updated.UnixMicro()
 		}
@@ -112,8 +112,8 @@ func (db *DB) Sweep(ctx context.Context) error {
 
 func (t *tx) tidy(now time.Time, maxRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
-	// Delete the definitions that no stored run can refer to. While a definition is in use, it is rewritten at least once per grace
-	// period. So only runs that started before written + grace can refer to it.
+	// Delete the flow definitions that no stored run needs. Dispatchers rewrite a definition at least once per grace period while they use
+	// it. So a run cannot need a definition that was last written more than a grace period before the run started.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
 		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
 	if err != nil {

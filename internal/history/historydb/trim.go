@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// flowSizes is a subquery for the bytes that each flow uses, in runs and in definitions (plus 200 per key). Definitions are measured on
-// the spot, because older releases would not keep a running total up to date. That is cheap, since octet_length does not read the text.
+// flowSizes is a subquery for the bytes that each flow's runs and definitions use. It adds 200 bytes for each definition's key. We keep no
+// running total for definitions, because older releases would not update it. Measuring is cheap: octet_length does not read the text.
 const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
 	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
 

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// SQLite's files retain a deleted run's pages until a checkpoint empties the write-ahead log. Any reader, even in another
-// process, can block the checkpoint, so each sweep retries it.
+// A deleted run's data stays in SQLite's files until a checkpoint empties the write-ahead log. Any reader, even in another process, can
+// block the checkpoint. The periodic cleanup (Sweep) therefore retries it.
 
 // checkpointWait is how long a checkpoint waits for readers. Nothing is written meanwhile.
 const checkpointWait = 500 * time.Millisecond
@@ -21,8 +21,8 @@ type walState struct {
 	wasEmptied atomic.Bool
 }
 
-// eraseFromFiles forces a WAL checkpoint, so that a deleted run's bytes leave SQLite's files. Readers can block a checkpoint. If they
-// blocked the last one, it does not wait for them again.
+// eraseFromFiles forces a WAL checkpoint, which removes a deleted run's data from SQLite's files. It waits briefly for readers that block
+// the checkpoint. It skips that wait if the previous checkpoint was blocked too.
 func (db *DB) eraseFromFiles(ctx context.Context) error {
 	return db.withWriter(ctx, func(ctx context.Context, w *writer) error {
 		if db.wal.hasErased.Swap(true) {

@@ -57,7 +57,7 @@ func (db *DB) Write(ctx context.Context, b *history.Batch) error {
 	})
 }
 
-// activation is an entry together with its JSON encoding for sidestep_stints.
+// activation is a history entry, with the JSON text that is stored for it in the table sidestep_stints.
 type activation struct {
 	history.Entry
 	text string
@@ -154,8 +154,9 @@ func (t *tx) lookUp(runs [][]*activation) (*known, error) {
 	return k, nil
 }
 
-// wanted drops late entries that would bring a deleted run back into history. It checks runs that Forget erased, and runs whose first new
-// entry has the status Unknown. Such a run is recreated only for real work, not for a drop, an expiry or a cancellation.
+// wanted filters one run's new entries, so that a deleted run does not reappear in history. If Forget erased the run, it drops the entries
+// that the erasure covers. Entries that only report a drop, an expiry or a cancellation do not recreate an erased run either. That second
+// rule also applies if the first new entry has the status Unknown.
 func (k *known) wanted(activations []*activation) []*activation {
 	key := activations[0].Key
 	through, forgotten := k.forgotten[key]
@@ -175,7 +176,7 @@ func (s *activation) works() bool {
 	})
 }
 
-// addRuns stores the new activations and returns their approximate size in bytes.
+// addRuns stores each run's new history entries, and returns their approximate size in bytes.
 func (t *tx) addRuns(runs [][]*activation) (added int64, err error) {
 	k, err := t.lookUp(runs)
 	if err != nil {

@@ -174,7 +174,7 @@ type load struct {
 
 func (l *load) add(values ...any) { l.values = append(l.values, values...) }
 
-// statements splits the load into statements of up to limit rows. Row counts are powers of four, to keep prepared statements few.
+// statements splits l into SQL statements of up to limit rows. Each size must be prepared separately, so it uses only powers of four.
 func (l *load) statements(limit int) iter.Seq2[string, []any] {
 	return func(yield func(string, []any) bool) {
 		width := strings.Count(l.item, "?")

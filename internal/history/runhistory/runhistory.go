@@ -1,4 +1,4 @@
-// Package runhistory opens the history database that a dispatcher's settings select, sweeps it, and reports its health.
+// Package runhistory opens a dispatcher's configured history database, deletes old runs from it, and reports its health.
 package runhistory
 
 import (
@@ -31,7 +31,7 @@ type Database interface {
 	Close() error
 }
 
-// Postgres is the type of the function Open in with/postgres.
+// Postgres opens a PostgreSQL connection pool. The function Open in package with/postgres implements it.
 type Postgres = func(login func(context.Context) (url, password string, err error)) *sql.DB
 
 // Keeper manages the history database as the settings change. Call Use before its other methods.
@@ -40,7 +40,7 @@ type Keeper struct {
 	Default Database
 	// Postgres is nil if the program was built without a PostgreSQL driver.
 	Postgres Postgres
-	// Secrets returns the files that mirror a Kubernetes Secret. On a cluster it is secrets.Mirror.Keep.
+	// Secrets copies a Kubernetes Secret to files, and returns the path for each key. In a cluster, secrets.Mirror.Keep implements it.
 	Secrets func(ctx context.Context, who, secret string) (files map[string]string, err error)
 	Logger  *slog.Logger
 
@@ -56,13 +56,13 @@ type choice struct {
 	off    error
 }
 
-// health is the result of the last sweep.
+// health is the database's state as of the last periodic cleanup.
 type health struct {
 	history.Extent
 	err error
 }
 
-// Use applies settings without waiting for a database. A non-empty off disables history, and says why. Calls must not overlap.
+// Use applies settings without waiting for a database. To disable history, pass the reason as "off". Do not call Use concurrently.
 func (k *Keeper) Use(c *manifest.Config, off string) {
 	was, next := cmp.Or(k.choice.Load(), new(choice)), &choice{config: *c}
 	switch p := c.RunHistory.Postgres; {
@@ -115,7 +115,7 @@ func (k *Keeper) Source(namespace string) (history.Store, error) {
 
 var errOwnBackend = fmt.Errorf("%w: the namespace has a backend of its own: add it to run-history.namespaces in config-sidestep", history.ErrOff)
 
-// Run sweeps the database until ctx ends.
+// Run periodically deletes old runs from the database, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
 	for ok := true; ok; ok = sleep.For(ctx, sweepInterval) {
 		k.sweep(ctx)

@@ -20,7 +20,7 @@ type Left struct{ Waiting, DeadLetters int64 }
 // flowOf returns the name of a step's flow. For a step outside any flow, it returns the name of the step's channel.
 func flowOf(s *adminapi.Step) string { return cmp.Or(s.Flow, s.Channel) }
 
-// stepIn returns any step of the given channel's current or former flow, or nil if there is none.
+// stepIn finds the flow that a channel belongs to, or used to belong to. It returns any one step of that flow, or nil.
 func (w *whereabouts) stepIn(channel string) *adminapi.Step {
 	flow, kind := adminapi.FlowOf(channel)
 	at := slices.IndexFunc(w.Steps, func(s adminapi.Step) bool {
@@ -46,7 +46,7 @@ func isSequence(channel string) bool {
 
 func channelOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Channel }
 
-// channel returns the name of the channel that the event is in. Pass the key under which s is stored in whereabouts.at.
+// channel returns the name of the channel that the event is in. The argument is s's key in the map whereabouts.at.
 func (s *stay) channel(at string) string {
 	if channel, is := strings.CutPrefix(at, inChannel); is {
 		return channel
@@ -89,7 +89,7 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 	}
 }
 
-// Reasons why an event's hops may not show all its positions.
+// Reasons, shown to the user, why we may have lost track of an event.
 const (
 	wasEdited = "its flow was edited while it waited"
 	cameTwice = "it was sent to a step twice under the same id"
@@ -110,8 +110,8 @@ func (w *whereabouts) doubt(channel string, since time.Time, because string) {
 	}
 }
 
-// doubtBeginning handles an event whose earliest attempts are missing from the record. If its flow fans out, whole branches may be missing
-// too, so the event's position is marked as uncertain.
+// doubtBeginning checks whether we missed the event's first delivery attempts. If so, and its flow fans out, the event may also be in
+// branches that we never saw. Its location is then marked as uncertain.
 func (w *whereabouts) doubtBeginning() {
 	first := w.first()
 	if first.Leg == adminapi.FromOutside || isSequence(channelOf(first)) {
@@ -156,8 +156,8 @@ func (w *whereabouts) passesOver(filter *adminapi.Step, s *stay) bool {
 	})
 }
 
-// moved reports whether a waiting event's step may now have another subscription, because its Sequence was edited. An event that has not
-// started yet never counts: it simply begins at the new first step.
+// moved reports whether a Sequence was edited while the event waited in it, so that the event's step may now belong to another
+// subscription. It returns false for an event that is still in the first channel, which simply begins at the new first step.
 func (w *whereabouts) moved(at string, s *stay) bool {
 	channel := s.channel(at)
 	if at == inChannel+channel && (strings.HasSuffix(channel, "-0") || len(w.unreached(channel, s)) == 0) {
@@ -166,15 +166,15 @@ func (w *whereabouts) moved(at string, s *stay) bool {
 	return isSequence(channel) && (w.edited(channel, s.chain, time.Time{}) || w.isRedrivenElsewhere(at, s))
 }
 
-// isRedrivenElsewhere reports whether a redriven dead letter's subscription now calls another step than the one that failed, because the
-// flow was edited.
+// isRedrivenElsewhere reports whether the event is a redriven dead letter whose step has moved. That is, the flow was edited, and the
+// subscription where the event failed now calls a different step.
 func (w *whereabouts) isRedrivenElsewhere(at string, s *stay) bool {
 	step := w.step(at)
 	return s.stored != nil && s.stored.Ending == adminapi.Redriven && step != nil && !step.Edited.IsZero() && step.Name != stepOf(s.stored)
 }
 
-// afterEdit locates an event that was waiting while its Sequence was edited. If it awaits a retry, we find its step by the address that
-// failed. For other events we know only the flow.
+// afterEdit locates an event that was waiting while its Sequence was edited. If the event waits for a retry, we look for the step that now
+// has the URL of the failed call. Otherwise we can only say that it is somewhere in the flow.
 func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	flow := w.stepIn(channel)
 	for i := range w.Steps {
@@ -188,7 +188,7 @@ func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	return adminapi.Now{State: adminapi.Waiting, Since: s.since, Flow: flow.Flow, Text: "for a step of " + Place(flow.Flow), Because: wasEdited}
 }
 
-// reportingDelay is how long the store's counts and the hops may lag behind an event's real position.
+// reportingDelay is how long it may take for an event's progress to show in the backlog counts and the recorded attempts.
 const reportingDelay = 5 * time.Second
 
 // checked verifies a "waiting" position against the flow's backlog. If the backlog is empty, the event was delivered without our seeing
@@ -207,8 +207,8 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts adds a "not known" position for each flow where we may have lost track of the event (w.doubts). A flow that stores no events
-// is ruled out. If the event is already shown as unfinished somewhere, only edited flows are added.
+// withDoubts appends a "not known" result for each flow in which we may have lost track of the event (w.doubts). It skips a flow that is
+// empty, since the event cannot be there. If we already found the event unfinished somewhere, it considers only flows that were edited.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone
@@ -235,7 +235,7 @@ func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 		}
 		all = append(all, n)
 	}
-	// Drop the "done" positions if any other position remains, because an event is done only when all its branches are.
+	// An event is done only when all its branches are. So if any branch is not done, drop the results that say "done".
 	done := func(n adminapi.Now) bool { return n.State == adminapi.Done }
 	if slices.ContainsFunc(all, func(n adminapi.Now) bool { return !done(n) }) {
 		all = slices.DeleteFunc(all, done)

@@ -9,22 +9,22 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// A Hop belongs to a join if its Dest ends in one of these suffixes. Its For field then holds the join key.
+// These suffixes of Hop.Dest show that an event entered or left a join. Hop.For then holds the join key.
 const (
 	toJoin   = "/join-ordered"       // an event (a part) enters the join
 	fromJoin = "/join-parts-ordered" // the combined event leaves the join
 )
 
-// isJoin reports whether a destination is a side log of a join.
+// isJoin reports whether dest names one of the internal logs in which a join stores events.
 func isJoin(dest string) bool {
 	return !strings.Contains(dest, "://") && (strings.HasSuffix(dest, toJoin) || strings.HasSuffix(dest, fromJoin))
 }
 
-// inMemory reports whether h entered or left a join without being stored. That applies to the last event to arrive, and to the combined
-// event.
+// inMemory reports whether h shows an event entering or leaving a join without being stored. Two events can do that: the one that completes
+// the join, and the combined event that the join then sends on.
 func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
 
-// sameJoining reports whether hops a and b are duplicates: a join's completion is recorded once for each event that it combined.
+// sameJoining reports whether a and b record the same completion of a join. A join of three events records its completion three times.
 func sameJoining(a, b *adminapi.Hop) bool {
 	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
 }
@@ -40,16 +40,16 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		// w.at tracks one position per subscription, and the joined event is about to take this one. If a branch is still running here, we
-		// lose sight of it, so mark its position as uncertain.
+		// The combined event continues at the join's subscription, which one of the branches also uses. We track only one event per
+		// subscription. So if that branch is still running, we lose track of it here, and must say so.
 		if w.isAtHost(h) {
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}
 		return true
 	}
 	w.arrived(h)
-	// The event has moved from its step to the join. If the step failed, keep that position too: a dead letter is still to be stored
-	// there.
+	// The event is now in the join, so it is no longer at its step. The exception is a step that failed: the event will also become a dead
+	// letter there.
 	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil {
 		delete(w.at, at)
 	}
@@ -57,8 +57,8 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	return true
 }
 
-// isAtHost reports whether a branch was still running when its join completed. It checks only the branch that shares a subscription
-// with the join.
+// isAtHost checks the one branch that uses the same subscription as the join. It reports whether that branch was still running when the
+// join completed.
 func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	host := subscriptionOf(joined)
 	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {

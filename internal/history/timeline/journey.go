@@ -12,14 +12,14 @@ import (
 type Journey struct {
 	// Title and About form the heading above the timeline.
 	Title, About string
-	// The request that posted the event: its channel, its start time and its duration. Channel is empty if we did not see that request;
-	// the timeline then begins with the first hop.
+	// Channel, Posted and Accepted are the target, start time and duration of the request that posted the event. If we did not see that
+	// request, Channel is empty and the timeline begins with the first delivery attempt.
 	Channel  string
 	Posted   time.Time
 	Accepted time.Duration
 	// Hops in the order in which they began.
 	Hops []adminapi.Hop
-	// Recorded is set if the hops come from history, which does not record writes to logs.
+	// Recorded is true if Hops came from the history database. Hops then does not show when the event was written to a log.
 	Recorded bool
 }
 
@@ -30,7 +30,7 @@ func (j *Journey) begin() time.Time {
 	return j.Posted
 }
 
-// end returns the time from the journey's beginning to the end of its last hop.
+// end returns the total duration of the timeline.
 func (j *Journey) end() time.Duration {
 	begin, end := j.begin(), j.Accepted
 	for i := range j.Hops {

@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// maxQueries limits the backlog queries to the store for one list of events.
+// maxQueries limits how many backlog queries one call to Locate may make.
 const maxQueries = 16
 
 // longestQuery is the maximum total size, in bytes, of the event names in one query for dead letters.
@@ -72,7 +72,7 @@ func Locate(
 	}
 }
 
-// isLetter reports whether an event has become a dead letter without a sink.
+// isLetter reports whether the event was stored as a dead letter because its step has no dead letter sink.
 func isLetter(e *adminapi.Event) bool {
 	for i := range e.Hops {
 		if h := &e.Hops[i]; h.Leg == adminapi.ToDeadLetter && IsKept(h.Dest) {

@@ -75,7 +75,7 @@ func setRealPauses(hops []adminapi.Hop) {
 	}
 }
 
-// afterLongestGap guesses where calls are missing from a timeline: in its longest pause. It returns the index of the hop after that pause.
+// afterLongestGap returns the index of the hop that follows the longest pause. If history lacks some calls, we guess they were made then.
 func afterLongestGap(hops []adminapi.Hop) (at int) {
 	var longest time.Duration
 	for i := 1; i < len(hops); i++ {
@@ -109,7 +109,7 @@ func (t *hopBuilder) add(h adminapi.Hop) {
 
 func isWait(h *adminapi.Hop) bool { return h.Ending == adminapi.Waits || h.Ending == adminapi.Sleeps }
 
-// marker returns a Hop with the run's identity and the given Ending. The argument "at" names a task or step; "" means the whole run.
+// marker returns a timeline entry that is not a call, such as "completed". Pass its task or step as "at", or "" for the whole run.
 func (t *hopBuilder) marker(ending, at string, when time.Time) adminapi.Hop {
 	r := t.run
 	return adminapi.Hop{
@@ -170,7 +170,7 @@ func statusOf(s *history.Step) int {
 	return s.Status
 }
 
-// end adds a final hop if e failed or was cancelled. A successful e adds none, because other branches of the run may still be going.
+// end adds a timeline entry if e reports a failure or a cancellation. It adds none for success, as other branches may still be running.
 func (t *hopBuilder) end(e *history.Entry) {
 	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
 		return
@@ -247,8 +247,8 @@ func (t *hopBuilder) seenBy() (steps []string) {
 	}
 	for i := range t.hops {
 		h := &t.hops[i]
-		// If the run completed although a step only returned errors, that step must have been removed. List it anyway, since it saw the
-		// event.
+		// List the steps that accepted the event. In a completed run, also list a step that only returned errors. That step must have been
+		// removed from the flow later, but it did see the event.
 		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed
 		if h.IsCall() && h.Leg == adminapi.ToStep && passed && !slices.Contains(steps, h.Task) {
 			steps = append(steps, h.Task)

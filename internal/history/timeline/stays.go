@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// This file builds readable descriptions of the event positions that where.go finds.
+// where.go works out where an event is. This file describes the result in words for the user.
 
 // positions converts s into descriptions of where the event is, and why. An event stored in a channel gets one description for
 // each subscription that has not yet received it.
@@ -156,7 +156,7 @@ func (w *whereabouts) explain(n *adminapi.Now, name string, s *adminapi.Step) {
 	}
 }
 
-// inChannel lists the positions of an event that is stored in a channel: one for each subscription that has yet to receive it.
+// inChannel describes an event that is stored in a channel. It returns one result for each subscription that has yet to receive it.
 func (w *whereabouts) inChannel(channel string, s *stay) (all []adminapi.Now) {
 	switch at := slices.IndexFunc(w.Steps, func(step adminapi.Step) bool { return step.Channel == channel }); {
 	case at < 0:

@@ -14,7 +14,7 @@ import (
 // There are two sources for where an event is now: its recorded delivery attempts, and the stored events. This file combines them. The
 // attempts win, being more detailed and more current. The store fills their gaps, as after a restart or an edit of the flow.
 
-// OfRun returns the position of a stored run.
+// OfRun describes where a run that was found in the store is now, and what it waits for.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	step := withTasks(terminal.Text(r.Step), r.Tasks...)
 	n := adminapi.Now{
@@ -69,13 +69,13 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 // clocksDiffer is the tolerated clock skew between the broker and a dispatcher.
 const clocksDiffer = time.Second
 
-// WithStored corrects where each of seen.Events is now, using the stored runs with the same id. Runs that match no event are
-// added to seen.Stored.
+// WithStored checks the locations that we inferred for seen.Events against the runs with the same id that were found in the store, and
+// corrects them. Runs that match no event are added to seen.Stored.
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	// untold marks the events whose wait does not show in their delivery attempts, so that we must trust the store. Examples are waits for
-	// a rate limit, a nested flow or a newer flow version.
+	// Some waits leave no trace in an event's delivery attempts: those for a rate limit, a nested flow or a newer flow version. untold
+	// marks the events in such a wait. For them, we report what the store says.
 	untold := make([]bool, len(seen.Events))
 	someCancelled := false
 	for i := range runs {
@@ -95,7 +95,7 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		withStoredTasks(e.Now, stored)
 		withStoredCauses(e.Now, stored)
 		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
-			// The store has no record of this event, so drop the positions that only say that it might be somewhere else.
+			// We suspected that the event might also be waiting somewhere else. The store does not have it, so drop that suspicion.
 			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere)
 		}
 		switch {
@@ -120,8 +120,8 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 // inBacklog is the suffix of a reason that only gives the backlog size, as in "3 events wait there".
 const inBacklog = " there"
 
-// withStoredCauses fills in why an event is waiting, using the matching entry in stored. It replaces only a missing reason, or one that
-// just gives the backlog's size.
+// withStoredCauses copies the reason why an event waits from the store's results to the results that we inferred. If we already have a
+// reason, it stays, unless it is as vague as "3 events wait there".
 func withStoredCauses(positions, stored []adminapi.Now) {
 	for i := range positions {
 		for _, s := range stored {
@@ -137,8 +137,8 @@ func withStoredCauses(positions, stored []adminapi.Now) {
 // ackedWithin is how long an event's record may remain in the store after its last hop.
 const ackedWithin = 3 * time.Second
 
-// seemsDone finds a workflow run that wrongly looks finished, though the store shows it waiting at n. It returns the index in events, or
-// -1. Runs look that way while they wait for a nested flow to start or to store its answer, because no attempt is recorded then.
+// seemsDone finds the workflow run that the store reports as waiting (n), although its delivery attempts make it look finished. That
+// happens while it waits for a nested flow to start or to store its response. The result is an index into events, or -1.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -159,7 +159,7 @@ func spans(e *adminapi.Event, t time.Time) bool {
 	return began(e).Before(t.Add(clocksDiffer)) && e.Last().After(t.Add(-clocksDiffer))
 }
 
-// ownerOf returns the index of the event that a stored position belongs to, or -1. events must be sorted latest first.
+// ownerOf matches n, a run found in the store, to one of the events, and returns its index or -1. Pass the events latest first.
 func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 	for _, owns := range []func(adminapi.Event) bool{
 		func(e adminapi.Event) bool {
@@ -206,7 +206,7 @@ func isOpen(n adminapi.Now) bool {
 
 func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
 
-// mayBeElsewhere reports whether n says only that the event's position is unknown, without naming a subscription.
+// mayBeElsewhere reports whether n is a "not known" result that does not even name a subscription.
 func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }

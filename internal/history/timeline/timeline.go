@@ -27,7 +27,7 @@ type Drawer struct {
 // layout holds the column widths of a line.
 type layout struct {
 	clock, to, how, bar int
-	// merged means that there is no room for a remarks column, so remarks overwrite the "how" column.
+	// merged is true if the terminal is too narrow for a remarks column. Remarks then replace the text on how the event travelled.
 	merged bool
 }
 
@@ -282,7 +282,7 @@ func StepName(name string) string {
 	return name
 }
 
-// IsKept reports whether dest is the side log that stores dead letters for a step without a dead letter sink.
+// IsKept reports whether dest is an internal log for dead letters. Sidestep stores them there if a step has no dead letter sink.
 func IsKept(dest string) bool {
 	return !strings.Contains(dest, "://") && strings.Contains(dest, "//") && !isJoin(dest)
 }
@@ -321,7 +321,7 @@ func (d *Drawer) outcome(b *strings.Builder, t *Tally, recorded bool) {
 		d.Bold(fmt.Sprintf("%*s", l.clock, terminal.Brief(t.Total))), strings.Join(parts, " + "), between, counts)
 }
 
-// Live renders a hop on a line of its own.
+// Live formats one delivery attempt as a self-contained line, for printing attempts as they happen.
 func (d *Drawer) Live(h *adminapi.Hop) string {
 	r, l := d.rowOf(h, nil), d.layout()
 	clock, how, remark := h.Start.Format(time.TimeOnly+".000"), r.how, r.remark

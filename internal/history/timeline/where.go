@@ -16,7 +16,7 @@ import (
 type Known struct {
 	// Steps lists the steps of all flows.
 	Steps []adminapi.Step
-	// Since is the time from which all hops are still in memory. Older hops may be missing.
+	// Since is how far back the dispatchers' record of delivery attempts is complete. Older attempts may be missing.
 	Since time.Time
 	// Now is when the in-flight attempts were queried.
 	Now time.Time
@@ -24,7 +24,7 @@ type Known struct {
 	Backlog func(*adminapi.Step) *adminapi.Step
 	// Left counts the stored events of a step's flow. If it is nil or returns false, the counts are unknown.
 	Left func(*adminapi.Step) (Left, bool)
-	// Letters, if not nil, lists stored dead letters. It returns false if the list may be missing some of this event's.
+	// Letters lists the stored dead letters, and reports whether the list is complete for this event. It may be nil.
 	Letters func() ([]adminapi.DeadLetter, bool)
 	// Joins lists joins, each with its waiting events that match the WaitChoice. It may be nil.
 	Joins func(adminapi.WaitChoice) ([]adminapi.Join, error)
@@ -32,9 +32,10 @@ type Known struct {
 	waits func() ([]adminapi.Join, bool) // calls Joins once for all events, and caches the result
 }
 
-// Where returns an event's current positions, as far as they are known. There are several if it was sent to several steps.
+// Where works out where an event is now. Each result, called a position, is something like "waiting for a retry at step pay". An event that
+// was sent to several steps has several positions.
 //
-// It replays the hops in order. Each hop moves the event from one position to the next, and the positions that remain are the result.
+// Where goes through the event's delivery attempts (hops) in order, and updates the positions after each one.
 func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	w := &whereabouts{Known: k, event: e, at: make(map[string]*stay), reached: make(map[string]time.Time)}
 	for i := range e.Hops {
@@ -65,7 +66,7 @@ func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 	return all
 }
 
-// whereabouts tracks one event's positions while its hops are replayed.
+// whereabouts is the working state of Where. It tracks where one event is while Where goes through its delivery attempts.
 type whereabouts struct {
 	*Known
 	event *adminapi.Event
@@ -82,11 +83,11 @@ type whereabouts struct {
 	last    *adminapi.Hop // the last step call whose answer was not forwarded
 }
 
-// stay is an event's state at one subscription or channel. Its non-nil Hop field tells why the event is there.
+// stay is an event's state at one subscription or channel. The state depends on which of the *adminapi.Hop fields are set.
 type stay struct {
 	since time.Time
-	// chain is when the event began its current series of direct step-to-step calls. The event follows the flow as it was defined at that
-	// time.
+	// Steps can pass an event directly to each other, without storing it. chain is when the current series of such calls began. The event
+	// follows the version of the flow from that time.
 	chain time.Time
 
 	stored   *adminapi.Hop // the event was stored, and is waiting
@@ -99,8 +100,8 @@ type stay struct {
 	spilled bool // the event was stored after its failed attempt
 }
 
-// onlyInMemory reports whether a step failed on an event that is not in that step's log. The event came straight from the previous step,
-// and has not been stored since.
+// onlyInMemory reports whether a step failed on an event that it got directly from the previous step, and the event has not been written to
+// the failing step's log since.
 func (s *stay) onlyInMemory() bool {
 	return s.failed != nil && s.failed.Leg == adminapi.ToStep && s.failed.Travel == adminapi.ShortCircuited && !s.spilled
 }
@@ -200,8 +201,8 @@ func meetsEdit(h *adminapi.Hop) bool {
 	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
 }
 
-// followEdit handles an event that skipped a step, or ended early, because its flow was edited. It clears the event's old position, and
-// lists the skipped step in w.leftOut. We can name that step only if the event had failed there.
+// followEdit handles an event that skipped a step, or ended early, because its flow was edited. It forgets where the event was waiting, and
+// adds the skipped step to w.leftOut. We know that step's name only if an earlier call to it failed.
 func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	name := adminapi.RemovedStep
 	for at, s := range w.at {
@@ -209,7 +210,7 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 			continue
 		}
 		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
-			// Keep this position: the event was stored here after h, although the timestamps are equal.
+			// The timestamps are equal, but the event was stored here after h. So it is still here.
 			continue
 		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
@@ -228,7 +229,7 @@ func (w *whereabouts) hasStep(channel, name string) bool {
 	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
-// enter records in w.at where h stored the event: at one or more Triggers, or in a channel.
+// enter records where the event waits after h has stored it: at one or more Triggers, or in a channel.
 func (w *whereabouts) enter(h *adminapi.Hop) {
 	switch {
 	case h.For != "":
@@ -268,7 +269,7 @@ func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	}
 }
 
-// answeredWith reports whether the first hop's answer is the event that the second hop delivers.
+// answeredWith reports whether the event that the attempt "next" delivers is the step's response to attempt h.
 func answeredWith(h, next *adminapi.Hop) bool {
 	if h.AnswerID != "" {
 		return h.AnswerID == next.ID && h.AnswerSource == next.Source
@@ -309,7 +310,7 @@ func (w *whereabouts) about(subscription string, n adminapi.Now) adminapi.Now {
 	return n
 }
 
-// because returns why an event failed for good.
+// because returns the reason why an event became a dead letter.
 func (w *whereabouts) because(before *stay, letter *adminapi.Hop) string {
 	if before != nil && before.failed != nil {
 		return because(before.failed)
@@ -337,7 +338,7 @@ func (w *whereabouts) unwanted(h *adminapi.Hop) string {
 // done describes an event that has nothing left to do.
 func (w *whereabouts) done() adminapi.Now {
 	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "it has reached its end"}
-	// Say which flow has ended, because the event came from another flow and may still be running there.
+	// If the event came from another flow, it may still be running there. So name the flow in which it has ended.
 	if first := w.first(); first.Leg != adminapi.FromOutside {
 		if s := w.stepIn(channelOf(first)); s != nil {
 			now.Text += " in " + Place(flowOf(s))

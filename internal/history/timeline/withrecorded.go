@@ -13,8 +13,8 @@ import (
 // This file builds one picture of a run from three sources. The history database covers the run up to its last wait, or its end. The
 // stored events show where it waits now. The dispatchers' recent calls show what it is doing now.
 
-// WithRecorded merges runs from the history database into seen, where they replace the matching events. An event stays in seen too if it
-// passed through a flow that records no history.
+// WithRecorded adds runs from the history database to seen.Events, and removes the in-memory events that they duplicate. It keeps an event
+// that also passed through a flow without history, because the database has only part of that event's path.
 func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
 	runs := make([]*joined, len(recorded.Runs))
@@ -33,7 +33,7 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
-	// Sort the runs by when their event was posted, latest first. Runs of the same event are sorted by their start, earliest first.
+	// Show the most recently posted event first. If one event started several runs, show those in the order in which they started.
 	posted := make(map[string]time.Time)
 	for _, r := range runs { // runs are sorted latest first, so the earliest start wins
 		posted[r.Run.Entry()] = r.Run.Started
@@ -85,7 +85,7 @@ func (r *joined) last() time.Time {
 	return r.Run.Ended
 }
 
-// owns reports whether a stored position belongs to this run.
+// owns reports whether n, which describes an event found in the store, belongs to this run.
 func (r *joined) owns(n *adminapi.Now) bool {
 	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
 		return false
@@ -108,7 +108,8 @@ func (r *joined) mayHave(h *adminapi.Hop) bool {
 		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
 }
 
-// runsOf returns the runs that the hops belong to. It matches by recorded calls first, and otherwise by flow and nearest start time.
+// runsOf finds the runs in history that the given delivery attempts belong to. A run matches if it recorded one of the attempts. For any
+// other attempt, it picks the run of the same flow that started closest in time.
 func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 	for _, r := range runs {
 		if slices.ContainsFunc(hops, func(h adminapi.Hop) bool { return r.hasCall(&h) }) {
@@ -166,7 +167,7 @@ func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	return whole
 }
 
-// take merges a recent hop into the run. It adds details to a recorded call, or appends a hop that history has not recorded yet.
+// take adds an attempt from a dispatcher's memory to the run. If the database has the same attempt, take only fills in details.
 func (r *joined) take(h *adminapi.Hop) {
 	r.Hops[0].Trace = cmp.Or(r.Hops[0].Trace, h.Trace)
 	switch {

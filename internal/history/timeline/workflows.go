@@ -69,7 +69,7 @@ func isTaskCall(h *adminapi.Hop) bool {
 	return h.Task != "" && h.Leg == adminapi.ToStep && h.Ending == "" && !h.Final
 }
 
-// tasksOf returns the task of the first hop that has one. It skips nil hops and emitted events.
+// tasksOf returns the first workflow task that the given attempts name. It skips nil arguments and attempts to emit an event.
 func tasksOf(hops ...*adminapi.Hop) []string {
 	for _, h := range hops {
 		if h != nil && h.Task != "" && (h.Leg != adminapi.ToReply || isJoin(h.Dest)) {
@@ -79,7 +79,7 @@ func tasksOf(hops ...*adminapi.Hop) []string {
 	return nil
 }
 
-// withStoredTasks copies the full task list from the store to each waiting position, because a hop names only the first task.
+// withStoredTasks completes the list of tasks in which a run waits. A delivery attempt names only the first, but the store has them all.
 func withStoredTasks(positions, stored []adminapi.Now) {
 	for i := range positions {
 		for _, s := range stored {
@@ -92,8 +92,8 @@ func withStoredTasks(positions, stored []adminapi.Now) {
 	}
 }
 
-// inMailbox rewords n for a workflow run that waits for an event or a callback. It clears n.Wait, the ID to give to "joins release",
-// because that command cannot end such a wait.
+// inMailbox changes n to say that a workflow run waits for an event or a callback. The command "joins release" cannot end such a wait, so
+// inMailbox clears n.Wait, the ID that users would pass to that command.
 func inMailbox(n adminapi.Now, step string) adminapi.Now {
 	n.Step, n.Text = step, forSignal+withTasks(step, n.Tasks...)
 	n.Because, n.Wait, n.Late, n.Wakes = "", "", false, n.Until != nil

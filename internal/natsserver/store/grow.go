@@ -17,14 +17,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// When a one-member store restarts with peers, it replicates its streams to them. The server copies a stream before its
-// consumers. With interest retention, a replica that has no consumers yet would drop the records. Streams therefore use limits
+// This file grows a store from one server to a cluster, by replicating its streams to the new peers. NATS copies a stream before its
+// consumers. With interest retention, the new replica would see no consumers and drop the records. So we switch each stream to limits
 // retention during the copy:
 //
 //	interest, one copy --> limits, three copies, growingKey --> (all are current) --> interest, three copies
 //
-// Clients are blocked until the copy ends, because they treat any stored record as unacked. Progress is kept in the streams'
-// configurations, so the growth resumes after a restart.
+// Limits retention keeps acked records, and clients would mistake those for unacked ones. So clients cannot log in until the copy ends.
+// Progress is saved in the streams' configurations, so the copy resumes after a restart.
 const (
 	growingKey = "sidestep.growing"
 	// catalogStream is replicated last, so its state shows whether all streams are done.
@@ -110,8 +110,8 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	// acts reports whether this server may add replicas to streams. Normally only the leader does. If there is no catalog stream, any
-	// server may: the leader may have finished already, and would miss a payload bucket created since.
+	// acts reports whether this server may add replicas to streams. Normally only the cluster's leader does. But without a catalog stream,
+	// the leader may have finished before a client created a payload bucket. Any server may then replicate that bucket.
 	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)

@@ -14,8 +14,8 @@ import (
 const (
 	// keepFree is the percentage of the disk to keep free of records. If the disk fills up, the server can lose existing data too.
 	keepFree = 10
-	// lastFree is the free disk space, in bytes, at which the server stops storing, whatever has filled the disk. It is capped at
-	// keepFree/2 percent of the disk.
+	// lastFree is a reserve of disk space, in bytes. With less than this free, the server accepts no messages, even if other files filled
+	// the disk. On a small disk, the reserve is only keepFree/2 percent of its size.
 	lastFree  = 256 << 20
 	spacePoll = 500 * time.Millisecond
 )
@@ -30,9 +30,9 @@ func diskSpace(dir string) (maxBytes, left int64, _ error) {
 	return percent * (100 - keepFree), int64(s.Bavail)*int64(s.Bsize) - min(lastFree, percent*keepFree/2), nil
 }
 
-// setAccountLimit keeps the JetStream account's storage limit in line with the free disk space. Clients use that limit to reject events
-// and compute quotas. JetStream counts only messages, so it would not notice Raft logs or other files filling the disk. Reloading the
-// server's options resets the limit, so call this again afterwards.
+// setAccountLimit adjusts the JetStream account's storage limit to the free disk space. A fixed limit would not do: JetStream counts only
+// messages, and Raft logs or other files also fill the disk. Clients read the limit to reject events and to compute quotas. Call this again
+// after reloading the server's options, which resets the limit.
 func setAccountLimit(s *server.Server, members int) error {
 	config := s.JetStreamConfig()
 	if config == nil {

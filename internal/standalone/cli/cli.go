@@ -35,7 +35,7 @@ type Command struct {
 	Run         func(ctx context.Context, p Program, args []string) error
 }
 
-// Describe returns the parts of the help that c gives with these arguments.
+// Describe returns the usage line, description and flags that the command would print for --help with these arguments.
 func (c Command) Describe(ctx context.Context, args []string) (use, about string, flags *flag.FlagSet) {
 	p := Program{describe: func(u, a string, f *flag.FlagSet) { use, about, flags = u, a, f }}
 	_ = c.Run(ctx, p, append([]string{"--help"}, args...)) // always flag.ErrHelp

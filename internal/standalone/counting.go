@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// An edit of the YAML files interrupts any count of removed channels' events, because a count can hold the reconciler's lock for seconds.
-// Edits must not wait that long: two of them could be applied as one, and stored events could then no longer be matched to their steps.
+// Counting the events left in removed channels can hold the reconciler's lock for seconds, so an edit of the YAML files interrupts the
+// count. If edits had to wait, two of them could be applied as one. We need every version of a flow to match stored events to their steps.
 
 // fullCountInterval is how long file changes may keep interrupting the counting of events. After that, one count runs to its end.
 const fullCountInterval = time.Minute
@@ -20,7 +20,8 @@ type counting struct {
 	since  time.Time // start of the first interrupted count; zero if the last count finished
 }
 
-// begin starts a count and returns its context. The returned function reports whether the count finished without interruption.
+// begin returns the context for one count of events. A file edit may cancel it. Call end afterwards; it returns false if the count was
+// cancelled.
 func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (complete bool)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -26,7 +26,7 @@ const (
 	maxCopyPartitions = 256
 )
 
-// errNoCopy means that a record is not a valid copy of the state, as opposed to a copy in a newer format.
+// errNoCopy means that a record does not contain a valid copy of the state. A copy from a newer release gives a different error.
 var errNoCopy = errors.New("it is no copy of a state")
 
 // groupName matches the names that backend.Group allows.

@@ -41,9 +41,9 @@
 //   - A copy of the state is stored next to the embedded server's log, which is useless without it. On an external broker, a copy
 //     without keys is stored in an ordered log. Such a log has one reader at a time, which reveals whether the copy's owner still
 //     runs. Other clients can write to that log, so only valid entries are used.
-//   - Processes that share a key derive the same UIDs, and know nothing else of each other. Each process fences and deletes the
-//     logs and groups that were removed from its own files, and recreates any that its files still name (repair.go). A move
-//     between backends leaves a tombstone, so that the logs are not recreated on the old backend (sharedmove.go).
+//   - Processes that share a key derive the same UIDs, and know nothing else of each other. When a log or group is removed from a
+//     process's files, that process blocks writes and deletes it. A process whose files still name it creates it again (repair.go). A move
+//     between backends leaves a marker, so that the logs are not recreated on the old backend (sharedmove.go).
 //   - Each edit is read at once, and only the newest is applied. Flows remember the skipped versions (unapplied.go).
 //   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are resolved
 //     again after each change, because a mounted ConfigMap is a symlink to a symlink.

@@ -85,8 +85,8 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	for {
 		b, err := natsbackend.Connect(life, natsbackend.Config{
 			Server: server, Replicas: 1, Memory: s.NATS.Memory, AckWait: embeddedAckWait, Logger: logger,
-			// Normally a log's consumers are created lazily, with its first record. With SyncAlways they must be on disk before that
-			// record.
+			// LateGroups saves resources by creating a log's consumers only when its first record arrives. SyncAlways rules that out,
+			// because the consumers must already be on disk by then.
 			LateGroups: !s.NATS.SyncAlways,
 		})
 		if err == nil || life.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -96,9 +96,9 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	}
 }
 
-// headStart returns channel.Config.HeadStart, which says whether delivery may begin while the event is still being written. That is
-// allowed on the embedded store, which no other process reads, if it fsyncs each write. Pass the startup configuration as c, because the
-// sync mode changes only on restart.
+// headStart returns a function that says whether a log's events may be delivered while they are still being written. We allow that only on
+// the embedded server, which no other process reads, and only if it fsyncs each write. Pass the configuration from startup, because the
+// fsync setting changes only on restart.
 func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 	embedded := backends.SpecOf(c, manifest.BackendEmbedded).ID()
 	if !c.NATS.SyncAlways {
@@ -113,7 +113,7 @@ func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 	}
 }
 
-// embedded is a backend with the server that it is connected to.
+// embedded bundles the in-process NATS server with the backend that connects to it.
 type embedded struct {
 	*natsbackend.Backend
 	server *natsbackend.Server

@@ -35,8 +35,8 @@ const recountTimeout = 2 * time.Second
 // "namespace/name" or a subscription's UID.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns the copy of t for the dispatcher to run. Removed channels and subscriptions that only keep leftover events move to
-// Table.Held. That keeps them from being started, since even an idle subscription costs memory.
+// served returns the copy of t that the dispatcher runs. Some channels and subscriptions must keep their events without delivering them,
+// mostly after a removal. They go into Table.Held, which the dispatcher does not start: even an idle subscription costs memory.
 func (s *state) served(t *channel.Table) *channel.Table {
 	leftovers := make(map[string][]*channel.Channel) // keyed by the original channel
 	for _, c := range t.Channels {
@@ -65,7 +65,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c with only its stopped subscriptions. A subscription counts as stopped if the channel "served" lacks it.
+// heldOf returns c's entry for Table.Held: a copy of c without the running subscriptions, which the second argument lists.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -77,8 +77,8 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c with only the subscriptions that may deliver now. A removed subscription may not, once it has stopped draining. On an
-// ordered channel, a subscription that was added again must wait until its old events in leftovers have been delivered.
+// servedOf returns c without the subscriptions that must not deliver now. There are two cases. A removed subscription stops when its drain
+// time is over. On an ordered channel, a re-added subscription waits until the events from before its removal are delivered.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {
@@ -143,7 +143,7 @@ func (t *tally) count(r removal, events int64) {
 	known.events, known.next = events, time.Now().Add(heldPoll)
 }
 
-// recount makes the next poll count r's events again. From now on, the count includes the given consumer groups of other processes.
+// recount makes the next poll count r's events again. It also adds other processes' consumer groups (foreign) to all future counts.
 func (t *tally) recount(r removal, foreign []string) {
 	if known := t.of[r.key()]; known != nil {
 		known.next, known.foreign = time.Time{}, append(known.foreign, slices.DeleteFunc(foreign, func(uid string) bool {
@@ -166,7 +166,8 @@ func (t *tally) events(r removal) int64 {
 	return 0
 }
 
-// report sets the gauge, and logs once for each removed flow how many events remain. It drops the counts of anything not in removals.
+// report updates the gauge of undelivered events in removed flows, and logs each flow's count once. It also forgets the counts of channels
+// and subscriptions that are no longer in the given list.
 func (t *tally) report(removals []removal, logger *slog.Logger) {
 	type line struct {
 		flow string

@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// identify assigns each subscription in the given table its UID, which names its consumer group. A removed subscription keeps its
-// UID for as long as it has events. A subscription of the same name on another channel gets a different UID. A re-added
-// subscription also gets a new UID if its undelivered events have already been moved to a separate log.
+// identify gives each subscription in the table the UID that names its consumer group. A removed subscription keeps its UID while it has
+// events, so adding it back resumes their delivery. (If the events were already moved to a log of their own, it gets a new UID instead.)
+// A subscription of the same name on another channel gets a different UID:
 //
 //	a.yaml: subscription s of channel c   UID 1, and 3 events
 //	b.yaml: subscription s of channel d   UID 2
@@ -52,8 +52,8 @@ func (s *state) identify(want *channel.Table) *channel.Table {
 	return out
 }
 
-// position picks the UID that names sub's consumer group on c's log. A subscription that was in the channel's previous version (was) keeps
-// its UID. Any other gets sub.UID, or a fresh UID if a removed subscription still uses that one.
+// position picks the UID that names sub's consumer group. If the previous version of the channel had this subscription, its old UID is
+// reused. A new subscription gets sub.UID. If a removed subscription still uses that UID, position generates another.
 func (s *state) position(was, c *channel.Channel, sub *channel.Subscription, taken, held map[string]string) string {
 	if was != nil {
 		for _, old := range was.Subscriptions {

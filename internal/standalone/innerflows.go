@@ -11,9 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// A step of an outer flow can call another flow, the inner flow. If the outer flow is removed, it is kept while any of its events are
-// still in inner flows. An event that returns after the outer flow has stopped becomes a dead letter of the inner flow, and still keeps
-// the outer flow from being deleted.
+// A step of flow A can call flow B, the inner flow. If A is removed, we must not delete it while B still has some of A's events. If B
+// finishes an event after A has stopped delivering, the event becomes a dead letter of B. That dead letter also blocks A's deletion.
 
 // innerPoll is how often we check whether a removed flow still has events inside the nested flows that it called.
 const innerPoll = 2 * time.Second
@@ -39,8 +38,8 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned retries the events that could not return from a nested flow because the calling channel had been removed. They are dead
-// letters of the nested flow.
+// redriveReturned runs when removed channels resume delivery. While they were stopped, the nested flows that they had called could not send
+// results back, and stored them as dead letters. redriveReturned retries those dead letters.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

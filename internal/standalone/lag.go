@@ -43,7 +43,7 @@ func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sid
 	return nil
 }
 
-// withoutRetained filters out the side logs that keep already delivered events for replay. Their records are no backlog.
+// withoutRetained filters out the logs that keep delivered events for replay, because those events do not count as backlog.
 func withoutRetained(sides []string) []string {
 	return slices.DeleteFunc(slices.Clone(sides), backend.IsRetained)
 }

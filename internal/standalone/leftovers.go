@@ -11,16 +11,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A live channel keeps accepting events, and its log retains each event for every consumer group. So a subscription that was
-// removed from the channel cannot keep its group there. Its remaining events, called leftovers, move to a log of their own, and
-// the group is deleted.
+// A subscription may still have undelivered events, called leftovers, when it is removed from a channel. We cannot just keep its consumer
+// group, because every new event of the channel would pile up in it. So we move the leftovers to a log of their own, and delete the group.
 //
 //	fan (branches x, y)  --y is removed, and its step is down-->  fan (x)
 //	                                                              fan/<UID of y>: y's events, held
 //	                     --y is added again------------------->   fan (x, y), and fan/<UID of y>
 //	                                                              until that is empty
 //
-// In the table, a leftovers log is a channel with a slash in its name. Users cannot declare such a name.
+// The table lists such a log as a channel named CHANNEL/UID. That cannot clash with a user's channel, whose name has no slash.
 
 // untilEmpty is a special deadline that means "drain until empty". It is used for the old events of a subscription that was
 // removed and added again, and for a channel that was removed from a flow that still exists.
@@ -31,12 +30,12 @@ var untilEmpty = forever.AddDate(-1, 0, 0)
 func leftoversOf(c *channel.Channel, sub *channel.Subscription) *channel.Channel {
 	return &channel.Channel{
 		Namespace: c.Namespace, Name: c.Name + "/" + sub.UID, URL: c.URL, Ordered: c.Ordered, Draining: true,
-		// Set Shared, because other subscriptions' events may refer to the same payloads as the moved events.
+		// Other subscriptions may need the same payloads as these events. Shared keeps a delivery from deleting them.
 		Shared: true, Subscriptions: []*channel.Subscription{sub}, Replicas: c.Replicas, Retention: c.Retention,
 	}
 }
 
-// getsLeftovers reports whether a removed subscription's events are still being moved into the given channel of t.
+// getsLeftovers reports whether the given channel is still being filled with the undelivered events of a removed subscription.
 func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool {
 	from, is := leftoversFrom(leftovers)
 	return is && slices.ContainsFunc(t.Channels, func(c *channel.Channel) bool {

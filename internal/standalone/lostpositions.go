@@ -16,11 +16,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// This file recovers "lost positions": the channels of steps that were cut from the end of a flow, and may still have events. A process
-// that starts with --key and a new data folder does not know of them, because with --key no copy of the state is kept on the broker.
+// When a flow is cut from five steps to three, the channels of the last two ("lost positions") may still have events. A process that starts
+// with --key and a new data folder does not know that they exist, because with --key the broker has no copy of the state. This file finds
+// those channels on the backend.
 
-// forgottenStep is an unreachable placeholder URL for a removed step whose address is unknown. Most events carry a list of their flow's
-// steps, which lets them skip the removed step. The others fail at this URL and become dead letters.
+// forgottenStep is an unreachable URL that stands in for a removed step whose address we do not know. An event that carries the list of its
+// flow's steps, as most do, skips the removed step. An event without that list fails at this URL and becomes a dead letter.
 const forgottenStep = "http://127.0.0.1:0/removed-step"
 
 // findLostPositions recovers the channels of removed steps, which a process that starts with an empty state knows nothing about. It finds
@@ -48,8 +49,8 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	return nil
 }
 
-// positionsAfter looks on the backend for channels of later steps in c's flow that this process does not know of. It stops at the first
-// channel that is known or missing.
+// positionsAfter finds channels of c's flow that exist on the backend but are unknown to this process. If c is greet-2, it tries greet-3,
+// greet-4 and so on, until a channel is already known or does not exist.
 func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, known map[string]*channel.Channel) (lost []*channel.Channel, _ error) {
 	for next := l.state.positionAfter(c); next != nil && known[next.LogName()] == nil; next = l.state.positionAfter(next) {
 		switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
@@ -63,8 +64,8 @@ func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, kno
 	return lost, nil
 }
 
-// drainAbandoned drains the channels that exist only in a newer flow version, after "sidestep release" has given up on that version. No
-// other process will read their events, and joins may be waiting for them.
+// drainAbandoned runs when "sidestep release" tells us to stop waiting for a process with a newer version of a flow. That version may have
+// extra channels, which nobody reads any more. This process drains them, because joins may be waiting for their events.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()
@@ -105,8 +106,8 @@ func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.
 	return err
 }
 
-// withFilterOf restores the filter subscription of a Parallel's removed branch, so that the subscription can drain. It returns the
-// Parallel's first channel with the subscription added.
+// withFilterOf returns a Parallel's first channel with one more subscription: the filter that feeds the given removed branch. Without that
+// subscription, events that still wait for the branch in the first channel could not drain.
 func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Channel {
 	filter := *branch.Subscriptions[0]
 	filter.Name, filter.Part.Filter = fmt.Sprintf("%s-filter-%d", filter.Part.Flow, filter.Part.Number), true
@@ -119,7 +120,8 @@ func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Chann
 	return first
 }
 
-// positionAfter returns a draining channel for the Sequence step or Parallel branch after c, or nil if c is in neither.
+// positionAfter builds the channel that the next step or branch would have, such as greet-3 for greet-2, and marks it as draining. It
+// returns nil if c is not a step of a Sequence or a branch of a Parallel.
 func (s *state) positionAfter(c *channel.Channel) *channel.Channel {
 	at := slices.IndexFunc(c.Subscriptions, func(sub *channel.Subscription) bool { return sub.Part.Flow != "" && !sub.Part.Filter })
 	if at < 0 {

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// keepOrdering lets the process start even if the files change a channel's spec.ordering, which is not allowed. Refusing to start would
-// stop all delivery, so it resets the ordering in want to that of the existing log. Later reloads reset the same channels again, but
-// reject any new change.
+// keepOrdering handles files that change a channel's spec.ordering, which is not allowed. An error at startup would stop all delivery, so
+// we log a warning and put the old ordering back into the wanted table. Later reloads do this only for those same channels; changing
+// another channel's ordering is then an error.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
 	if l.dispatcher.Epoch() > 0 {

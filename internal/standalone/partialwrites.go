@@ -11,8 +11,8 @@ import (
 //
 //	kustomize build . > flow.yaml
 //
-// So a file that has become empty is treated as a write in progress, not as a request to remove all its objects. (To remove them,
-// delete the file, or leave a comment in it.)
+// We therefore ignore an edit that leaves a file empty, instead of removing all of the file's objects. To really remove them, delete the
+// file, or leave only a comment in it.
 
 // emptied returns an error if a file that used to have content is empty in the snapshot.
 func emptied(filled map[string]bool, files *manifest.Snapshot) error {

@@ -51,8 +51,9 @@ func (s *state) partition(want *channel.Table, otherwise int) error {
 	return nil
 }
 
-// fillPartitions starts writing records to newly created partitions. It first waits briefly for deliveries that use older routing tables.
-// Those may start before their record is stored, and would assume that it went to the first partition. The caller holds l.mu.
+// fillPartitions enables writes to newly created partitions. It first waits briefly until no delivery uses an older routing table. A
+// delivery can start before its record is stored, and with an old table it would assume that the record is in the first partition. The
+// caller holds l.mu.
 func (l *reconciler) fillPartitions(ctx context.Context, t *channel.Table, epoch uint64) {
 	for i := 0; i < observeTries && l.dispatcher.Observed() < epoch; i++ {
 		if !sleep.For(ctx, observePoll) {

@@ -10,9 +10,9 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Pauses are stored by subscription name, so they survive changes to the files, and also cover the old events of a subscription
-// that was removed and added again. In a Sequence or Parallel, subscriptions are named by step number. So when steps are
-// reordered, followPauses must move each pause to its step's new subscription.
+// The state lists paused subscriptions by name. A pause therefore survives edits of the files. If a subscription was removed and added
+// again, the pause also applies to its old events. Names in a Sequence or Parallel contain the step number, so reordering steps changes
+// their names; followPauses handles that.
 
 // pause pauses or resumes subscriptions. The change survives a restart.
 func (l *reconciler) pause(_ context.Context, subscriptions []string, paused bool) error {

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A nats:// payload store without a url parameter is created on the backend's server at first use. If the logs later move to
-// another server, the payloads stay behind, so the state remembers the original server.
+// By default, a nats:// payload store is created at first use on the NATS server that has the logs. (Its url parameter can name another
+// server.) If the logs later move, the payloads do not. So the state remembers which server has them.
 
 // dial makes one more connection to the JetStream server for payloads.
 func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
@@ -42,8 +42,8 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadstores.ErrURL)
 }
 
-// notePayloadServer saves in the state which server stores the payloads, because they stay behind when logs move to another server. Call
-// it whenever a log changes backends, with the reconciler's lock held and before saving the state.
+// notePayloadServer records in the state which server has the payloads, since they do not move along with the logs. Call it whenever a log
+// changes backends, before saving the state. The caller holds the reconciler's lock.
 func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	switch id := b.pinned.Load(); {
 	case id == nil || from.Home != *id || from.Moving():
@@ -59,15 +59,15 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// payloadsOf names the tombstone (see sharedmove.go) that means "this payload store is on another backend". The name is not a valid
-// namespace, so it cannot clash with a namespace's tombstone.
+// payloadsOf returns the key of the marker that says "this payload store is on another backend". The other markers (see sharedmove.go) use
+// a namespace as their key. This key contains spaces, so it cannot clash with them.
 func payloadsOf(url string) string {
 	id, _ := payloadstores.ID(url) // NeedsNATS has parsed the URL
 	return "payloads of " + id
 }
 
-// markPayloadsElsewhere tells other processes that payloads stay on the old server while logs move to the given backend. It leaves a
-// marker (tombstone) on the new backend for each payload store. The marker omits the old server's address, which may contain a password.
+// markPayloadsElsewhere tells other processes that the payloads did not move along with the logs. It creates one marker per payload store
+// on the logs' new backend. The marker does not say where the payloads are, because that address may contain a password.
 func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores []string, t *tombstones) (err error) {
 	if id := b.pinned.Load(); id == nil || *id == to || !b.isShared(to) || !b.isShared(*id) {
 		return nil

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// plan returns the next table: want, which comes from the files, plus the removed channels and subscriptions. These drain until their
-// deadline, and then keep their remaining events undelivered. A removed part of a flow that still exists drains until it is empty. The
-// only thing that plan modifies is s.Deadlines.
+// plan builds the next table from the one that the files declare. It adds back the removed channels and subscriptions, so that they can
+// drain, and sets their deadlines. After the deadline, remaining events are kept but not delivered. A channel whose flow still exists
+// drains without a time limit. plan modifies nothing but s.Deadlines.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {
 	if err := s.checkMoves(want); err != nil {
 		return nil, err
@@ -63,8 +63,8 @@ func (s *state) lacksAddresses(c *channel.Channel) bool {
 	})
 }
 
-// sharing protects the payloads that a new subscription will need. It returns a copy of the last table, in which each channel that is
-// about to gain a subscription is marked Shared, so that deliveries stop deleting its payloads. It returns nil if no channel gains one.
+// sharing returns an interim table to apply before new subscriptions are created, or nil if there are none. It is the last table, with
+// Shared set on each channel that gains a subscription. Otherwise a delivery could delete a payload that the new subscription needs.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false
@@ -103,8 +103,7 @@ func (s *state) checkMoves(want *channel.Table) error {
 	return nil
 }
 
-// joined returns a copy of c that still has the subscriptions removed since its old version, so that they can drain. It sets their drain
-// deadlines.
+// joined returns a copy of c, plus the subscriptions that only its old version has. Those were removed, so each gets a drain deadline.
 func (s *state) joined(c, old *channel.Channel, now time.Time, drain time.Duration) *channel.Channel {
 	c = clone(c)
 	for _, sub := range c.Subscriptions {
@@ -182,7 +181,7 @@ func (r removal) key() string {
 	return r.sub.UID
 }
 
-// groups returns the subscriptions whose records must all be acked before r can be deleted.
+// groups returns the removed subscription, or all subscriptions of the removed channel. They must drain before r is deleted.
 func (r removal) groups() []*channel.Subscription {
 	if r.sub != nil {
 		return []*channel.Subscription{r.sub}

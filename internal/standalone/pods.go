@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// readSlipKey reads or creates the key that signs routing slips.
+// readSlipKey reads or creates the key that signs routing slips: the lists of steps that we send to sidecars along with an event.
 func (p *process) readSlipKey() (err error) {
 	if p.SlipKey != "" {
 		if p.slipKey, err = signing.SlipKeyFile(p.SlipKey); err != nil {

@@ -24,8 +24,8 @@ import (
 // slow part is changing a stream's subjects, and one change can serve many logs.
 const ensureLimit = 1 << 15
 
-// quietLimit is the concurrency limit for creating logs that events normally bypass. It is lower than ensureLimit because batching would
-// not help: these logs skip the slow change of a JetStream stream's subjects.
+// quietLimit is like ensureLimit, for rarely used logs (see isQuiet). Creating them does not change a JetStream stream's subjects, so large
+// batches would gain nothing.
 const quietLimit = 1 << 8
 
 // reconciler creates the logs and groups that a table needs before the table is applied, and removes obsolete logs and groups
@@ -36,13 +36,13 @@ type reconciler struct {
 	dispatcher *channel.Dispatcher
 	logger     *slog.Logger
 
-	// ensured is the progress of the latest ensureAll call: how many channels have their logs and groups. The optional callback below
-	// reports it while a table is applied.
+	// ensured counts the channels that the latest ensureAll call has finished. While a table is applied, the count is also passed to the
+	// callback "ensuring", which may be nil.
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
-	// discard, if set, drops the events that a removed channel or subscription still has at its drain deadline. The metric
-	// "discarded" counts them.
+	// discard says what happens to undelivered events when the drain time of a removed channel or subscription is over. If true, they are
+	// dropped and counted in the metric below.
 	discard   bool
 	discarded prometheus.Counter
 
@@ -53,8 +53,8 @@ type reconciler struct {
 	moves      map[string]chan bool // results of running calls of reconciler.move, keyed by subscription UID
 	running    sync.WaitGroup       // the goroutines that run reconciler.move
 
-	// sharesVersions is set once we have called Dispatcher.ShareVersions. From then on the dispatcher tracks the order of flow versions,
-	// so it needs that call for every table, even after a move to the embedded backend.
+	// sharesVersions is true once we have told other processes our flow versions, with Dispatcher.ShareVersions. The dispatcher then tracks
+	// the order of versions, so we must repeat the call for every new table, even after switching to the embedded backend.
 	sharesVersions bool
 	drainTime      time.Duration // dispatch.drainOnDelete, as last applied
 
@@ -98,8 +98,8 @@ func (l *reconciler) apply(
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
-		// Roll back in memory only. It does no harm if the new table is already in the state file, because a restart creates or drains its
-		// logs and groups.
+		// Undo the change in memory. The state file may already contain the new table, which is harmless: after a restart, we create the
+		// logs and groups that the files still declare, and drain the others.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 		return err
 	}
@@ -108,8 +108,8 @@ func (l *reconciler) apply(
 	return nil
 }
 
-// carryOut saves the table "next" in the state file, creates its logs and groups, and applies it. Saving comes first because
-// groups are named by UID: if a crash lost a UID, the events in that group would be lost too.
+// carryOut switches to the next table: it saves the state, creates the logs and groups, and gives the table to the dispatcher. It saves
+// first, because the state has the UIDs that name the groups. If a crash lost a UID, we could not find that group's events again.
 func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) error {
 	l.state.Table = *next
 	if l.brokers != nil {
@@ -175,7 +175,7 @@ func (l *reconciler) ensureAll(ctx context.Context, channels []*channel.Channel,
 	return all.Wait()
 }
 
-// isQuiet reports whether events normally bypass c's log.
+// isQuiet reports whether c's log is rarely used, because events normally go straight to c's step without being stored.
 func isQuiet(c *channel.Channel) bool {
 	return c.ShortCircuit == channel.Always && !c.Ordered && sequence.IsInner(c.Name)
 }
@@ -227,8 +227,8 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf is like oldest, for the given groups. Records that were moved to another log look newer than they are, so since gives the
-// original time for each such log.
+// oldestOf is like oldest, but checks only the given groups. Records get new timestamps when they move to another log. The map corrects for
+// that: it has the original time of the oldest record in each log of moved records.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

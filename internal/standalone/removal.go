@@ -59,9 +59,9 @@ func (l *reconciler) poll(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. With --key, a removed branch must
-// stay for as long as its Parallel exists, because a process with older files may still accept events for it. We can block writes to a
-// whole log, but not for one branch.
+// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. With --key, it leaves out the
+// draining branches of a Parallel that still exists. Another process may have older files, and still accept events for those branches. We
+// could stop that only by blocking writes for the whole Parallel.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -81,8 +81,8 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	counting, endCount := l.counting.begin(ctx)
 	// Side logs are listed at most once per round.
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
-	// Look for senders that use old routing tables first, and count events second. In the reverse order we could miss an event: a sender
-	// could store it after the count, and finish before we look.
+	// A sender with an old routing table can still write to a removed log. Check for such senders before counting events. If we counted
+	// first, a sender could store an event and finish between the two checks, and neither check would notice.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
 	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
@@ -112,7 +112,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	needed := flows.Needed(busy...)
-	// Keep a removed channel while it waits for events to return from a nested flow. This check comes last, because it has to read
+	// Do not delete a removed channel if it has called a nested flow that still has its events. We check this last, because it has to read
 	// records.
 	for i, r := range removals {
 		log := r.channel.LogName()
@@ -153,7 +153,7 @@ func logsOf(removals []removal) []string {
 	return logs
 }
 
-// moveLeftovers moves a removed subscription's events to a separate log. It sets f.Left while the move is unfinished.
+// moveLeftovers starts or continues moving a removed subscription's undelivered events to their own log. f.Left is true until it ends.
 func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *remover.Facts) error {
 	if err := l.createLeftovers(ctx, r); err != nil { // The log is missing if the state was restored from the broker.
 		return err
@@ -188,7 +188,7 @@ func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]strin
 	return nil
 }
 
-// handsOut reports whether a Broker still has events to distribute, any of which might go to a removed Trigger.
+// handsOut reports whether the Broker's own log still has undelivered events. If so, a removed Trigger may yet receive some.
 func (l *reconciler) handsOut(ctx context.Context, broker string) (bool, error) {
 	c := l.state.channel(broker)
 	if c == nil || l.state.isHeld(broker) {
@@ -249,9 +249,10 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the events that the removed channel or subscription r has yet to deliver. The count includes side logs and the consumer
-// groups of other processes (foreign). The side logs from list() may be out of date, so a count of zero is double-checked. Once r has
-// stopped delivering, its join journals keep obsolete records, which are not counted.
+// left counts the undelivered events of the removed channel or subscription r, including those in other processes' consumer groups
+// (foreign). It also counts the side logs from list(), such as retry logs. That list may be stale, so a total of zero is double-checked.
+//
+// Once r has stopped, nothing clears obsolete records from a join's journal. We then read the journal and count only the waiting events.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -296,8 +297,8 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	return 0, nil
 }
 
-// remove deletes the given channels and subscriptions from the table and the backend, and returns how many were not deleted.
-// Items for which drop() returns true are deleted even if they have events. A flow that cannot be deleted completely is put back.
+// remove deletes the given channels and subscriptions from the table and the backend, and returns how many were not deleted. If drop(r) is
+// true, r is deleted even if it has events. If only part of a flow can be deleted, the flow goes back into the table.
 func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
 		return 0, nil
@@ -306,8 +307,8 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	if err != nil {
 		return len(removals), err
 	}
-	// Give deliveries that use an older routing table a moment to finish. Nothing is lost if they take longer: an event sent to a log that
-	// is being deleted is redelivered from the log that last stored it.
+	// Give deliveries that use an older routing table a moment to finish. A slower one may send its event to a log that we are deleting.
+	// The event is not lost: it is redelivered from the last log that stored it.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
 		return len(removals), err
@@ -363,14 +364,14 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	// Do not log "removed" for a Held subscription: its undelivered events still exist, in a separate log.
+	// Do not log "removed" for a subscription that ran out of drain time. Its undelivered events still exist, in a separate log.
 	case r.sub == nil || r.state() != remover.Held:
 		l.logger.Info("removed", "what", r.String())
 	}
 }
 
-// awaitObserved waits briefly for deliveries that use a routing table older than the given version (epoch). It returns the removed logs
-// that such deliveries may still reach.
+// awaitObserved waits briefly until no delivery can reach the removed logs through an old routing table. A table is old if its version is
+// below the given epoch. The result lists the logs that can still be reached when the wait ends.
 func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
 	logs := logsOf(removals)
 	for try := 0; ; try++ {
@@ -385,8 +386,8 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// delete deletes the removed channel or subscription r from the backend. A channel that has received new events is kept (gone is false),
-// unless drop is set. The result foreign lists other processes' consumer groups in r's log.
+// delete deletes r's log or consumer group from the backend, and reports whether it did. A log that has received new events is deleted only
+// if drop is true. delete also returns the consumer groups that other processes have created in that log.
 func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
 	if r.sub != nil {
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
@@ -408,8 +409,8 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 	return gone, foreign, err
 }
 
-// notifyDropped tells waiting callers and callback links that r's events are dropped. A failure is only logged and does not stop
-// the drop, because dropping events may be the only way to free a full payload store.
+// notifyDropped tells anyone who waits for r's events, in a request or through a callback URL, that the events are dropped. If that fails,
+// we log it and drop them anyway, because dropping may be the only way to free a full payload store.
 func (l *reconciler) notifyDropped(ctx context.Context, r removal) {
 	if l.tally.events(r) == 0 {
 		return

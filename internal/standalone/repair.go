@@ -64,7 +64,7 @@ func (l *reconciler) repair(ctx context.Context) error {
 // restore recreates the logs and groups of the given channels, which may have been deleted or closed to writes.
 func (l *reconciler) restore(ctx context.Context, channels []*channel.Channel) error {
 	for _, c := range channels {
-		// Tell the swap backend again where the log belongs, because it forgets that when a log is deleted.
+		// brokers.swap routes each log to its backend, but forgets the route when the log is deleted. Set the route again.
 		if p, placed := l.state.Places[c.LogName()]; placed && l.brokers != nil {
 			if err := l.brokers.swap.Set(c.LogName(), p); err != nil {
 				return err

@@ -15,14 +15,14 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Releases before version 0.1 do not read side logs. A rollback therefore moves waiting events to plain logs, and lists those
-// logs in the state file as removed channels, which the old release drains.
+// Events that wait, such as for a retry, are stored in extra "side logs", which releases before 0.1 do not read. So a rollback moves them
+// to ordinary logs. It lists those in the state file as removed channels, which makes the old release deliver their events.
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/greet-0.<new uid>, draining for as long as it takes
 //
-// The current release drains such channels in the same way.
+// If the current release is started instead, it delivers those events too.
 
-// untilDelivered is the deadline of a channel that drains for as long as it takes.
+// untilDelivered is a special deadline, far in the future. The channels that a rollback creates use it to drain without a time limit.
 var untilDelivered = forever.AddDate(-2, 0, 0)
 
 // RollBack prepares the data under c.Data for a release before version 0.1. It returns how many events were waiting, and how many
@@ -72,13 +72,13 @@ func (s *state) refusePartitions() error {
 	return nil
 }
 
-// plainLogs creates the plain logs to which a rollback moves waiting events.
+// plainLogs creates ordinary logs for a rollback. Events that wait in side logs move there, so that the old release can read them.
 type plainLogs struct {
 	reconciler *reconciler
 	made       map[string]*channel.Channel
 }
 
-// log implements channel.Rollback.Log. It returns the channel for the subscription's waiting events, creating it on first use.
+// log implements channel.Rollback.Log. It finds or creates the temporary channel that takes over a subscription's waiting events.
 func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*channel.Channel, error) {
 	key := fmt.Sprint(log, " ", uid, " ", answers)
 	if c := p.made[key]; c != nil {
@@ -105,8 +105,8 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 	return nil, nil // A nil channel tells the caller that this subscription is unknown.
 }
 
-// plainLog returns a temporary channel that delivers sub's waiting events through a copy of sub. The copy needs its own UID, because that
-// UID is erased from the state when the drained channel is deleted.
+// plainLog returns a temporary channel that delivers sub's waiting events after a rollback. Its subscription is a copy of sub with a new
+// UID. If the two shared a UID, deleting the temporary channel would erase sub's UID from the state.
 func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *channel.Channel {
 	to := *sub
 	to.UID, to.Shadow = uuid.NewString(), nil

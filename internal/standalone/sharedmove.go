@@ -15,23 +15,25 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Processes that share a key all move the same logs to a new backend, but cannot talk to each other. They coordinate through markers,
-// called tombstones. Before closing a namespace's first log to writes, a process leaves a tombstone on the old backend. From then on, no
-// process creates that namespace's logs there. A process that is still configured for the old backend is "behind": it neither accepts nor
-// delivers the namespace's events. Only a move back deletes the tombstone.
+// Processes with the same --key use the same logs, but cannot talk to each other. When one of them moves a namespace to a new backend, it
+// tells the others by leaving a marker, called a tombstone, on the old backend. It does so before it blocks writes to any of the logs.
+//
+// No process creates the namespace's logs on a backend that has the tombstone. A process whose files still name that backend is "behind":
+// it neither accepts nor delivers the namespace's events. The tombstone is deleted only if the namespace moves back.
 
 // tombstoneLog is the parent of all tombstones. A tombstone is an empty side log that says that a namespace has moved off this
 // backend. Side logs are used because one request lists them all.
 const tombstoneLog = stateLogs + "moved"
 
-// tombstones says which namespaces have left which backends.
+// tombstones lists the markers found on each backend. A marker says that a namespace's logs have moved to another backend.
 type tombstones struct {
 	state *state
 	names map[string][]string // tombstone names, keyed by backend ID
 	errs  map[string]error    // errors from listing the tombstones, keyed by backend ID
 }
 
-// tombstoneOf names the empty log that marks a namespace as moved away. Only processes with the same signing key derive this name.
+// tombstoneOf returns the name of the empty log that marks a namespace as moved to another backend. The name depends on the signing key, so
+// the marker does not affect processes with another key.
 func (s *state) tombstoneOf(namespace string) string {
 	return backend.SideLog(tombstoneLog, s.newUID("moved/"+namespace), backend.FlagPrefix+"moved")
 }
@@ -71,8 +73,7 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 
 // hasLeft reports whether the log's namespace has been moved off the given backend. It implements swapbackend.Config.Left.
 func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
-	// Fast path: tombstoneLog exists only if some namespace has left this backend. We call IsOrdered just because it is a cheap way to
-	// learn whether a log exists.
+	// Fast path: if tombstoneLog does not exist, no namespace has moved off this backend. IsOrdered is just a cheap existence check.
 	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
 		if _, err := m.IsOrdered(ctx, tombstoneLog); err != nil {
 			return false, backend.IgnoreNotFound(err)
@@ -83,8 +84,8 @@ func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
 	return t.has(id, namespace), t.err(id)
 }
 
-// step does the next stage of moving a log to another backend. Unlike swapbackend.Backend.Step, it copes with a log that other processes
-// have already moved.
+// step advances a log's move to another backend by one stage. It wraps swapbackend.Backend.Step, and handles the cases in which other
+// processes have moved the log first.
 func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend.Place, error) {
 	p := b.swap.Place(m.log.Name)
 	if err := t.err(p.All()...); err != nil {
@@ -96,7 +97,7 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 	left := t.has(p.Home, m.namespace)
 	switch {
 	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):
-		// Switch back to the log's previous backend, because other processes have finished this move and then moved the log back.
+		// While we were moving the log from A to B, other processes finished that move and moved it back. Follow them back to A.
 		p.Home, p.Former = p.Former[0], append(slices.Clone(p.Former[1:]), p.Home)
 		return p, nil
 	case t.has(p.Next, m.namespace): // Cancel the move, because other processes have already moved the log off its target again.
@@ -139,8 +140,8 @@ func (b *brokers) leaveTombstone(ctx context.Context, id, namespace string) erro
 	return err
 }
 
-// heedTombstones keeps this process from undoing another process's move to a new backend. It marks the namespaces that have left the
-// backend in our files, and returns the moves of all other namespaces.
+// heedTombstones keeps us from undoing another process's move. If a namespace was moved from backend A to B while our files still say A, we
+// would try to move it back. Instead, we stop serving that namespace, and leave it out of the returned moves.
 func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *tombstones) {
 	if b.state.shared == nil {
 		return moves, new(tombstones)
@@ -195,8 +196,8 @@ func (b *brokers) setBehind(behind map[string]bool) error {
 	return nil
 }
 
-// markBehind disables the channels in t whose namespace other processes have moved to another backend. The channels refuse new
-// events. Their subscriptions are paused, so that they nack their records and the move can finish.
+// markBehind disables a namespace's channels in t after other processes have moved the namespace to another backend. The channels refuse
+// new events. Their subscriptions are paused, which nacks the records that they have fetched, so that the move can finish.
 func (s *state) markBehind(t *channel.Table) {
 	for i, c := range t.Channels {
 		if !s.behind[c.Namespace] {
@@ -208,15 +209,15 @@ func (s *state) markBehind(t *channel.Table) {
 			paused := *sub
 			paused.Paused, c.Subscriptions[k] = true, &paused
 		}
-		// Reject events only at the flow's first channel. Setting Refuses on a later channel would make the flow look partly updated.
+		// Set Refuses only on a flow's first channel. On a later channel, the engine would take it for a half-applied edit of the flow.
 		if t.Channels[i] = c; !sequence.IsInner(c.Name) {
 			c.Refuses = flows.ErrLogMoved.Error()
 		}
 	}
 }
 
-// ensureUnmoved creates logs and groups by calling ensure, but avoids recreating a log that has moved to another backend. For a moved
-// channel it only adds groups, where the log still exists. The caller holds the reconciler's lock.
+// ensureUnmoved calls ensure to create the channels' logs and groups. It leaves out channels that have moved to another backend, so that
+// their old logs are not recreated. Those channels go to ensureGroups instead. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
 	var ids []string

@@ -27,7 +27,7 @@ const stateVersion = 1
 // are in one file under --data.
 type state struct {
 	Version int `json:"version"`
-	// Key signs internal headers on the log.
+	// Key signs the internal headers that Sidestep adds to stored records.
 	Key []byte `json:"key"`
 	// Keys and FirstKey are set once Key has been rotated. Keys lists all accepted keys, in the format of package signing. FirstKey is the
 	// original Key. Older releases ignore both, and accept only Key.
@@ -41,16 +41,16 @@ type state struct {
 	// Deadlines has the drain deadlines of removed channels (keyed by "namespace/name") and subscriptions (keyed by UID). The
 	// special value forever means that delivery has stopped and the remaining events are kept.
 	Deadlines map[string]time.Time `json:"deadlines"`
-	// Since remembers the true age of a removed subscription's events, which get new timestamps when they move to their own log. It maps
-	// that log to the time when its oldest event was first stored.
+	// Since keeps the true age of a removed subscription's events, because moving them to their own log resets their timestamps. The key is
+	// the new log's name. The value is the original timestamp of its oldest event.
 	Since map[string]time.Time `json:"since,omitempty"`
 	// Paused maps the "namespace/name" of each paused subscription to the time when it was paused. Older releases ignore this
 	// field and deliver the events.
 	Paused map[string]time.Time `json:"paused,omitempty"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
 	ClaimStores []string `json:"claimStores,omitempty"`
-	// OwnClaims is the original URL of the payload folder under --data. Stored events refer to the store by this URL, even after
-	// the folder has moved.
+	// OwnClaims is the URL that the payload folder under --data had at first. Stored events contain this URL, so we must still recognize it
+	// after the folder has moved.
 	OwnClaims string `json:"ownClaims,omitempty"`
 	// PayloadServer remembers which server has the payloads, once logs start moving to another backend. Until then it is nil. It applies
 	// to nats:// stores that name no server of their own.
@@ -59,7 +59,7 @@ type state struct {
 	// those backends.
 	Places  map[string]swapbackend.Place `json:"places,omitempty"`
 	Brokers map[string]backends.Spec     `json:"brokers,omitempty"`
-	// Homes names the last configured backends that could be opened.
+	// Homes says which backend each namespace uses. It comes from the last configuration whose backends could be opened.
 	Homes backends.Homes `json:"homes,omitzero"`
 
 	// StateLog is the log on an external broker that stores a copy of the state, or nil if there is none yet.
@@ -150,7 +150,7 @@ func replaceFile(path string, content []byte) error {
 	return os.Rename(f.Name(), path)
 }
 
-// uid returns the UID of an object, a new one if it has none yet.
+// uid returns an object's UID, generating it on first use.
 func (s *state) uid(kind, namespace, name string) string {
 	key := uidKey(kind, namespace, name)
 	if s.UIDs[key] == "" {
@@ -184,7 +184,8 @@ func (s *state) replaceKey(key []byte, leaked bool, now time.Time) error {
 	return s.save()
 }
 
-// identity returns the process's original key. That key identifies the process to brokers, because key rotation does not change it.
+// identity returns the first signing key that this data folder had. The process's name on a broker is derived from it, so the name survives
+// key rotation.
 func (s *state) identity() []byte {
 	if s.FirstKey != nil {
 		return s.FirstKey

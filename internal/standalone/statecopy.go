@@ -52,7 +52,7 @@ func (s *state) takeOver(c *stateCopy, from *stateLogRef) error {
 	return s.save()
 }
 
-// adopt replaces the state with the copy c. The restored channels keep their events, but deliver nothing until the files declare them.
+// adopt replaces the state with a copy from the broker. Its channels keep their events, but stay stopped until the files declare them.
 func (s *state) adopt(c *stateCopy) {
 	s.UIDs, s.Table, s.Since, s.Paused = c.UIDs, c.Table, c.Since, c.Paused
 	if s.UIDs == nil {
@@ -104,8 +104,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename switches all subscriptions to other consumer groups, by changing their UIDs. The new UIDs come from c, a copy of the state that
-// was read from the given log. To get fresh UIDs, as when another process has taken over our groups, pass an empty copy and a nil log.
+// rename gives all subscriptions different UIDs, and so different consumer groups. To take over another process's groups, pass its state
+// copy and the log that the copy came from. To start over with new groups, pass an empty copy and nil.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state

@@ -73,8 +73,7 @@ func (l *stateLog) term() uint64 {
 // read returns the newest state copy, or nil if there is none. Only the log's leader may call it. Records that are not state
 // copies are acked and skipped.
 func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, error) {
-	// Allow extra time in case the previous reader has died. The broker redelivers the unacked copy of the state only after it notices the
-	// death.
+	// If the previous reader crashed, we get its unacked state copy only after the broker notices the crash. Allow time for that.
 	ctx, cancel := context.WithTimeout(ctx, deadReaderTimeout+stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)
@@ -136,7 +135,7 @@ func (l *stateLog) isLost(ctx context.Context) bool {
 	return err == nil && lag.Records == 0 || errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrLost)
 }
 
-// replace remembers d as the newest state copy, and acks the previous copy, which is no longer needed.
+// replace makes d the current copy of the state. Only that record has to stay in the log, so replace acks the previous one.
 func (l *stateLog) replace(d *backend.Delivery) error {
 	old := l.latest
 	l.latest = d

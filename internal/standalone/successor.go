@@ -14,12 +14,12 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// successor keeps a copy of the state on the default external broker. If the process starts without a state file, successor looks
-// there for a copy to take over:
+// successor lets a new process take over from one whose data folder was lost. It keeps a copy of the state on the default external broker.
 //
-//   - If an exited process left a copy that shares a channel with ours, we adopt that copy. Otherwise our subscriptions get new UIDs.
-//   - The copy is rewritten whenever the state is saved, or the broker has lost the copy or may soon expire it.
-//   - If another process took over our state log while we were away, we keep running alongside it, with new subscription UIDs.
+//   - If we start without a state file, we adopt a copy whose process has exited, provided that it has one of our channels. If there is
+//     none, our subscriptions get new UIDs.
+//   - We rewrite our copy when the state is saved, when the broker has lost the copy, and before it expires.
+//   - If another process adopted our copy while we were down or disconnected, both keep running, and our subscriptions get new UIDs.
 type successor struct {
 	reconciler *reconciler // reconciler.mu guards the state
 	brokers    *brokers
@@ -44,9 +44,9 @@ type stateLogRef struct {
 const (
 	// deadReaderTimeout is longer than a broker takes to detect that the reader of an ordered log is dead.
 	deadReaderTimeout = 15 * time.Second
-	// twinWait is how long we try to become the leader of our state log before assuming that another process is. Usually we find out
-	// sooner, because the newest record names its writer. That fails if the other process runs on a clone of our data folder, and so has
-	// our name.
+	// twinWait is how long we wait to become the active reader of our state log before concluding that another process has taken it.
+	// Usually we know sooner, because the newest record has the other process's name. But a process that runs on a clone of our data folder
+	// has the same name as we do.
 	twinWait = 5 * time.Minute
 	// leaderPoll is how often a process checks whether it leads the state log.
 	leaderPoll = 250 * time.Millisecond
@@ -215,7 +215,7 @@ func (s *successor) join(ctx context.Context, home string, b backend.Backend) (e
 	return nil
 }
 
-// leave unsubscribes from the state log, so that another process can lead it.
+// leave unsubscribes from the state log, so that another process can become its active reader.
 func (s *successor) leave() {
 	if s.log != nil {
 		_ = s.log.close()
@@ -223,9 +223,9 @@ func (s *successor) leave() {
 	s.log, s.term = nil, 0
 }
 
-// isTaken reports whether another process is the leader of our state log. A wrong "yes" would orphan our events, and after a broker
-// restart the log may just have no leader yet. So isTaken wants evidence: another process wrote the newest record, or twinWait has passed
-// without a broker outage.
+// isTaken reports whether another process has taken over our state log. It is not enough that we are not the active reader: after a broker
+// restart there may be none yet, and a wrong "yes" would make us abandon our events. So either another process must have written the newest
+// record, or we must have waited for twinWait with the broker reachable.
 func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	if err := s.log.probe(ctx); err != nil {
 		s.since = time.Now()
@@ -256,8 +256,8 @@ func (s *successor) yield(ctx context.Context) error {
 	return nil
 }
 
-// resume runs when this process becomes the leader of its state log. Another process may have taken over while we were away, and exited
-// since. If so, we continue from the state that it left.
+// resume runs when this process becomes the active reader of its state log. While we were down or disconnected, another process may have
+// taken over the log and then exited. If so, we continue from the state that it wrote.
 func (s *successor) resume(ctx context.Context) error {
 	c, err := s.log.read(ctx, s.logger)
 	if err != nil || c == nil || c.Process == s.process() || s.reconciler.stateLog(s.home) == "" {

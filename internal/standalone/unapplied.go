@@ -10,8 +10,8 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// unappliedFile, next to the state file, stores the flow versions that were read but not applied yet. Without it, a crash would
-// make several successive changes to a flow look like a single one.
+// unappliedFile, next to the state file, stores the flow versions that were read but not applied yet, so that a crash does not lose them.
+// Every version is needed to match stored events to their steps.
 const unappliedFile = "unapplied.json"
 
 // unapplied remembers flow versions that were read from the manifest files but not applied yet. It is locked and saved separately from the

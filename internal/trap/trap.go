@@ -24,7 +24,7 @@ const (
 	AnnotationUnreadable Kind = "AnnotationUnreadable"
 )
 
-// Traps that are detected during a workflow's calls.
+// Likely mistakes that show only when a running workflow makes a call.
 const (
 	UnlistedServer Kind = "UnlistedServer"
 	OtherIssuer    Kind = "OtherIssuer"
@@ -48,8 +48,8 @@ func Has(s *flow.Step, k Kind) bool {
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
 	case ChoiceLost:
-		// A choice, such as an approval, arrives through a callback URL, so skip steps that have none. Also skip JobSinks (IDPerLink),
-		// which have a callback URL but never make a choice.
+		// This warning is about losing a decision, such as an approval, that is posted to a step's callback URL. It does not apply to steps
+		// without that URL, or to JobSinks (IDPerLink), which never post a decision.
 		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink {
 			return false
 		}
@@ -60,7 +60,7 @@ func Has(s *flow.Step, k Kind) bool {
 	return false
 }
 
-// Text describes the trap of a step, and its remedy.
+// Text returns the warning for a likely mistake of kind k at step s, including how to fix it.
 func Text(s *flow.Step, k Kind) string {
 	switch k {
 	case NoRetries:
@@ -87,8 +87,8 @@ func NoRetriesText(step string) string {
 		"add retry: 20, or retry: 0 if that is meant", step)
 }
 
-// StepsNeverRunText returns the warning that the step next is never reached, because it follows a nested flow. The argument answers says
-// whether that flow could return a result.
+// StepsNeverRunText returns the warning for a Sequence that ends early at a nested flow, so that the next step never runs. The suggested
+// fix depends on whether the nested flow can return a result (answers).
 func StepsNeverRunText(next string, answers bool) string {
 	remedy := "add awaitFlows: true to the spec of the channelTemplate"
 	if !answers {

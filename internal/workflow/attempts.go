@@ -7,7 +7,7 @@ type Attempts struct {
 	Counted int `json:"counted,omitempty"`
 	// Uncounted is the number of attempts that found the server busy, and so do not count against the retry limit.
 	Uncounted int `json:"uncounted,omitempty"`
-	// UncountedSince is the time of the first uncounted attempt.
+	// UncountedSince is the time of the first attempt that did not count against the retry limit.
 	UncountedSince time.Time `json:"uncountedSince,omitzero"`
 	// Due is the earliest time for the next attempt.
 	Due time.Time `json:"due,omitzero"`
@@ -21,7 +21,7 @@ func (r *Run) Attempts(e *Effect) (a Attempts) {
 	return a
 }
 
-// SetAttempts replaces the retry state of e. The state is cleared when the effect ends or the run fails.
+// SetAttempts stores the retry state of the call e. The run keeps it until the call ends or the run fails.
 func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	if e.frame.effect == e {
 		e.frame.Attempts = &a
@@ -31,16 +31,16 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// tapedAttempts records a call's retry state, for replaying the run. It follows the opcode opAttempts. Run.Refresh shares that opcode and
-// sets a flag, because older releases cannot replay an unknown opcode.
+// tapedAttempts is the body of an opAttempts entry in the recording from which a run is replayed. It normally holds a call's retry state.
+// With Refresh set, it records a call of Run.Refresh instead; a new opcode for that would break replay on older releases.
 type tapedAttempts struct {
 	Attempts
 	Refresh bool `json:"refresh,omitempty"`
 }
 
-// Refresh keeps a delayed call from being sent with an outdated timestamp. If e contains a time that is over a second old, Refresh makes
-// the next Advance rebuild e, and returns true. A call that a server may have seen is never rebuilt, because its idempotency key would be
-// reused. The call must not be in flight.
+// Refresh keeps a delayed call from being sent with an outdated timestamp. If e's arguments use the current time and are over a second old,
+// it returns true, and the next Advance evaluates them again. It skips a call that the server may already have seen, because the same
+// idempotency key would then arrive with different content. The call must not be in flight.
 func (r *Run) Refresh(e *Effect) bool {
 	f := e.frame
 	f.stale = f.Dated != 0 && r.now.Sub(f.Dated.time()) > time.Second && f.Attempts == nil && !f.Unsure
@@ -62,7 +62,7 @@ func (r *Run) AdoptAttempts(a Attempts) {
 	})
 }
 
-// Hurry cancels the backoff of all effects, so that they can be retried immediately.
+// Hurry ends the backoff of all the run's pending calls, so that they can be retried immediately.
 func (r *Run) Hurry() {
 	r.state.Root.walk(func(f *frame) {
 		if f.Attempts != nil {

@@ -29,9 +29,9 @@ func (c *compiler) forTask(n node) (t forTask) {
 	return t
 }
 
-// branchesOf rejects unrepeatable tasks in concurrent branches, if the workflow has "durability: start". The run must be saved before and
-// after such a task, which is impossible while other calls are in flight. Call branchesOf before compiling the branches, and end
-// afterwards.
+// branchesOf checks concurrent branches for tasks marked repeatable: "false". With "durability: start" these are an error: the run must be
+// saved before and after such a task, which is impossible while other calls are in flight. Call branchesOf before compiling the branches,
+// and call the returned function afterwards.
 func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {
@@ -45,8 +45,8 @@ func (c *compiler) branchesOf(n node) (end func()) {
 	}
 }
 
-// HasUnrepeatableBranch reports whether a workflow definition (Program.Text) has an unrepeatable task in a fork or parallel loop. The
-// older release that uses storage format 4 cannot compile that.
+// HasUnrepeatableBranch reports whether a Program.Text has a task marked repeatable: "false" inside a fork or parallel loop. The older
+// release that uses storage format 4 cannot compile such a workflow.
 func HasUnrepeatableBranch(text string) bool {
 	if !strings.Contains(text, repeatableKey) {
 		return false

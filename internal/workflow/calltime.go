@@ -2,8 +2,8 @@ package workflow
 
 import "time"
 
-// The timeout of a call task limits the server's time, so it is paused while the call is queued on our side. The timeouts of the
-// enclosing tasks keep running.
+// A call task's timeout is meant to limit how long the server takes. So it is paused while the call waits in our own queue. The timeouts of
+// the enclosing tasks keep running.
 
 // callTime tracks the timeout of an attempt that is in flight.
 type callTime struct {
@@ -18,11 +18,11 @@ func (r *Run) StopClock(e *Effect) {
 	}
 }
 
-// IsStopped reports whether e's timeout is paused, in which case the next attempt must call StartClock.
+// IsStopped reports whether the call's timeout is paused. If so, call StartClock when the next attempt begins.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 
-// StartClock resumes the call's timeout when an attempt begins. It returns the new deadline, at which Advance must be called. Waiting for
-// a concurrency slot extends the deadline: queued() must return the time waited since its last call.
+// StartClock resumes the call's timeout when an attempt begins, and returns the deadline. Call Advance at that time. Time spent waiting for
+// a concurrency slot extends the deadline. queued() must return how much longer the attempt has waited since queued() last ran.
 func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) time.Time {
 	f := e.frame
 	f.clock = &callTime{f.Left, queued}
@@ -30,8 +30,8 @@ func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) 
 	return f.Deadline.time()
 }
 
-// EndAttempt updates e's timeout after an attempt. If the call never got a concurrency slot, the attempt's time does not count,
-// and the timeout is paused again.
+// EndAttempt updates the call's timeout after an attempt. An attempt that got no concurrency slot was never sent. In that case the timeout
+// is paused again, with as much time left as before the attempt.
 func (r *Run) EndAttempt(e *Effect, gotSlot bool) {
 	f := e.frame
 	if f.effect != e || f.clock == nil {

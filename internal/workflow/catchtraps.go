@@ -137,8 +137,7 @@ func (c *catchTraps) checkRepeats(t *task, try tryTask) {
 	find(try.tasks, slices.ContainsFunc(c.program.tasks, func(outer *task) bool { return outer.unrepeatable && (outer == t || t.isWithin(outer.pointer)) }))
 }
 
-// checkMistakes warns about a catch that would hide bugs in jq expressions, because it cannot tell a jq error from a server's 400
-// response.
+// checkMistakes warns about a catch that matches both a server's 400 response and a jq error. It would hide bugs in jq expressions.
 func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	if !try.computes || !c.takes(t, try, expressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
 		return
@@ -151,8 +150,8 @@ func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	}
 }
 
-// checkFields warns if a catch reads a field of "." that probably is not there. In a catch, "." is the input of the try; it is
-// neither the error nor the output of the tasks that were tried.
+// checkFields warns if a catch reads a field that probably does not exist. Authors may expect "." in a catch to be the error, or the output
+// of a task inside the try. In fact it is the input of the try.
 func (c *catchTraps) checkFields(t *task, try tryTask, origins map[string]*task) {
 	conditions := []*expression{try.catches.when, try.catches.exceptWhen}
 	if try.retry != nil {

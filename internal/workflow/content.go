@@ -117,9 +117,9 @@ func (m *Message) Text() (_ []byte, readable bool) {
 	return m.Data, isPlain(m.Data)
 }
 
-// content converts the data for use in expressions: JSON is decoded, text becomes a string, and anything else becomes base64. The content
-// type decides, so that a server's responses always have the same form. JSON with undecodable characters yields both data and an error, so
-// that the event can still be routed to its run and fail that run.
+// content converts the data for use in expressions: JSON is decoded, text becomes a string, and anything else becomes base64. It goes by
+// the content type, so that the result's type does not vary with the bytes. If JSON has undecodable characters, content returns both the
+// data and an error. The caller needs the data to find the event's run, and then fails that run with the error.
 func (m *Message) content(what string) (any, error) {
 	isJSON := IsJSON(m.ContentType)
 	switch {

@@ -11,17 +11,18 @@ import (
 // Effect is I/O that the caller must perform for a run: sending either a Request or an Event. Once it has started, its fields are
 // immutable, so any goroutine may read them.
 type Effect struct {
-	// Key identifies the effect within its run and stays the same if the run is repeated. Each retry by a try task gets a new key.
+	// Key identifies this call or event within its run. It stays the same if the run is executed again, as after a crash. A retry by a try
+	// task gets a new key.
 	Key string
-	// Task is the path of the task.
+	// Task is the path of the workflow task that makes this call, such as "deliver/both/ship".
 	Task string
-	// Guarded is set if the workflow may survive a failure of this effect, because the task is inside a try or in a fork whose branches
-	// race. See Run.DealsWith.
+	// Guarded is true if the run might continue after this call fails: a try may catch the error, or a competing branch of a fork may
+	// succeed. See Run.DealsWith.
 	Guarded bool
 	// Once is set if the effect must not be repeated.
 	Once bool
-	// Retries, if not nil, says how to retry the call before the workflow sees a failure. Nested tasks may set both Retries and Once, and
-	// then the innermost setting wins. OnceWins is true if Once is the innermost.
+	// Retries, if not nil, says how to retry the call before the workflow sees a failure. A call inherits Retries and Once from the tasks
+	// around it, so both may be set. The setting closest to the call applies, and OnceWins is true if that is Once.
 	Retries  *Retries
 	OnceWins bool
 	// AnswersWithin is how long the server has to answer through a callback URL (see Run.Promise). If 0, it gets no such URL.
@@ -121,8 +122,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
-		// When a fork's branches race, a failed call normally makes its branch lose. That is not so for a call that is answered by
-		// callback. It may take days anyway, so a brief outage should not decide the race.
+		// When a fork's branches race, a failed call makes its branch lose. We exempt calls that are answered by callback: they may take
+		// days anyway, so a brief outage should not decide the race.
 		e.hasRival = at.scope.competes && at.task.answersWithin == 0
 		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {

@@ -100,8 +100,8 @@ func SecretError(format string, args ...any) *Error {
 	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
 }
 
-// Errors with these titles had a different type in earlier releases; see Error.formerly. They are recognized by title, which is preserved
-// when an error is stored or passed to another workflow.
+// These titles identify the errors whose type has changed since earlier releases; see Error.formerly. We match on the title because it
+// survives when an error is stored or passed to another workflow.
 const (
 	notConfigured = "Not configured"
 	noToken       = "No token"

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// eventTask implements emit. It also implements "call: event" and "run: workflow", which send to a target and return its answer.
+// eventTask implements the tasks that send an event: "emit", "call: event" and "run: workflow". The last two can return a reply.
 type eventTask struct {
 	attributes template
 	target     string // if empty, the event is sent to the Broker

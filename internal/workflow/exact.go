@@ -65,7 +65,7 @@ func rebuild(data any, key func(string) string, scalar func(any) any) any {
 	return scalar(data)
 }
 
-// An escaped scalar is a string with one of these prefixes.
+// A value that JSON cannot hold, such as NaN or invalid UTF-8, is saved as a string with one of these prefixes.
 const (
 	escapeMarker  = "\x00"
 	escapedBytes  = escapeMarker + "b" // followed by the bytes in base64
@@ -113,7 +113,7 @@ func unescapeText(text string) string {
 	return text
 }
 
-// A saved run stores one of these letters per scalar, so that numbers get their Go types back when the JSON is decoded.
+// JSON loses a number's Go type: the float 2.0 is read back as an integer. To restore it, a saved run has one such letter per scalar.
 const (
 	asWritten    = '.'
 	wholeFloat   = 'f'

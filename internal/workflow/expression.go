@@ -225,8 +225,8 @@ func (e *expression) run(code *gojq.Code, at *activation, input any, values []an
 	}
 }
 
-// transform evaluates t and returns a value for the run to store. If t is nil, it returns input. The argument "before" is the
-// value that the result replaces; it speeds up measuring the result's size.
+// transform evaluates the template and returns a value for the run to store. A nil template returns the input. As the last argument, pass
+// the value that the result will replace; that makes it faster to measure the result's size.
 func (at *activation) transform(t template, input, before *value) (*value, error) {
 	if t == nil {
 		return input, nil

@@ -50,9 +50,9 @@ func isName(host string) bool {
 	})
 }
 
-// CheckServer keeps an OpenAPI document from steering the request r to an untrusted server. The allowed hosts, which include the
-// document's own, are trusted. Any other server gets no secrets, and may be named only by a document whose URL is fixed in the workflow.
-// The error is an *Error.
+// CheckServer decides whether r may go to the server that an OpenAPI document names. We trust the allowed hosts, which include the
+// document's own. A request to any other host must carry no secrets, and the document's URL must be a constant in the workflow. A document
+// that was loaded over TLS may name an http server only if that host is allowed and r has no Credentials. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {

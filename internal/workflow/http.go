@@ -102,7 +102,7 @@ var (
 	writtenOrigin = regexp.MustCompile(`(?i)(?:^|")(https?://[\w.:\[\]-]+)(?:[/?"]|$)`)
 )
 
-// endpoint compiles the endpoint at n. headers and query are the parts of the request that read secrets; either may be nil.
+// endpoint compiles a call's URI and authentication. Pass the headers and query parameters that use secrets, or nil if there are none.
 func (c *compiler) endpoint(n node, compile func(node) template, headers, query template) endpoint {
 	uri, l := n, login{}
 	if n.isObject() {
@@ -367,7 +367,7 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}
 	switch coding := o.Header["content-encoding"]; {
 	case !IsOtherCompression(coding):
-	// The response is stored as a file, in a compression that we cannot decode. Only workflow tests get here.
+	// Only workflow tests reach this case. In production, the file store has already rejected the unsupported compression.
 	case o.File != nil && o.File.Size > 0:
 		return nil, EncodingError(coding)
 	case len(o.Data) > 0:

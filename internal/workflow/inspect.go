@@ -29,8 +29,8 @@ func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 	return out
 }
 
-// frameAt descends from task t and its frame f towards path, and returns the innermost frame that it finds. In a parallel loop it
-// prefers an iteration that is not waiting for anything, because that is the iteration that failed.
+// frameAt returns the state (frame) of the task at path, or else of the nearest enclosing task. The search starts at task t, whose frame is
+// f. A parallel loop has a frame per iteration. We want the iteration that failed, so we prefer one that is not waiting for anything.
 func frameAt(t *task, f *frame, path string) *frame {
 	found := f
 	for i, child := range f.Children {

@@ -13,9 +13,10 @@ import (
 
 // builtin describes how a jq function's work is counted against the limits. The zero value counts only its jq instructions.
 type builtin struct {
-	// cost selects the formula in costOf that estimates the cost of a call.
+	// cost names the case in costOf that estimates this function's CPU and memory use.
 	cost string
-	// body is jq code that replaces the default wrapper. Its parameters are p0, p1, ..., and CALL stands for the original function.
+	// body, if set, is custom jq code for the wrapper that counts the function's cost. In it, p0, p1, ... are the parameters, and CALL is
+	// the original function.
 	body string
 	// searches is set if the function's first argument is a regular expression.
 	searches bool
@@ -108,8 +109,8 @@ var builtins = func() map[string]builtin {
 	return all
 }()
 
-// definitions returns two jq definitions. The first is a wrapper that counts the builtin's cost and then calls the builtin. The
-// second redefines the builtin's name to call that wrapper.
+// definitions returns the jq code that makes a builtin count against the limits. The first result defines _charged_NAME, which counts the
+// cost and calls the builtin. The second redefines NAME to call _charged_NAME.
 func (b builtin) definitions(name string, arity int) (charged, hiding string) {
 	all, body := parameters("p", arity), b.body
 	switch {

@@ -110,7 +110,7 @@ func isContainer(data any) bool {
 	return false
 }
 
-// costOf returns the cost of an operator or function. An operator works on a and b; a function works on input, with the argument a.
+// costOf estimates the CPU and memory that a jq operation needs. The arguments are as in "a + b" or "input | f(a)".
 func costOf(name string, input, a, b any) (cost, error) {
 	text, _ := input.(string)
 	list, members := items(input), object(input)
@@ -326,8 +326,8 @@ func assigning(data, paths any) (c cost, err error) {
 		}
 		last = path
 	}
-	// The loop above overestimates if the paths jump back and forth between containers, because it counts a copy for each jump. So cap the
-	// estimate at one copy of all the data.
+	// For paths such as .a.x, .b.x, .a.y, the loop above counts two copies of .a, although jq makes only one. So cap the estimate at one
+	// copy of all the data.
 	if len(all) > 1 && copies.bytes > MaxData {
 		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
 			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}
@@ -347,7 +347,7 @@ func copiesAssigned(paths []any) bool {
 	return false
 }
 
-// placing returns the cost of copying every list and object in data once per path.
+// placing returns the cost of assigning data to the given number of paths, if each path needs its own copy of all lists and objects.
 func placing(data any, paths int) cost {
 	if !isContainer(data) {
 		return cost{}

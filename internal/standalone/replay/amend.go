@@ -123,8 +123,7 @@ func (a *amender) enter() error {
 	return nil
 }
 
-// missing returns the sorted addresses that have no local replacement, and so must not be called. The argument selects the subscriptions
-// to include.
+// missing returns the sorted remote addresses that the replay must not call, for the subscriptions that pass the given filter.
 func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	for subscription, address := range r.remote {
 		if of(subscription) {

@@ -141,7 +141,7 @@ func (r *replay) printJSON(s *result, outcome string) error {
 		ID          string                `json:"id"`
 		Outcome     string                `json:"outcome"`
 		DeadLetters []adminapi.DeadLetter `json:"deadLetters,omitempty"`
-		// HeldAt are the addresses that were not called.
+		// HeldAt lists the addresses at which the event stopped, because the replay may not call them.
 		HeldAt []string         `json:"heldAt,omitempty"`
 		Events []adminapi.Event `json:"events"`
 	}{r.captured.Event.Attributes["id"], outcome, s.dead, at, s.events})

@@ -35,7 +35,7 @@ func (c Cluster) Elect(t testing.TB, node *Broker) {
 	})
 }
 
-// awaitGroups waits until the Raft group of each stream and consumer has satisfied the given predicate at least once.
+// awaitGroups polls the Raft group of every stream and consumer until ready() has returned true once for each.
 func (c Cluster) awaitGroups(t testing.TB, what string, ready func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool) {
 	t.Helper()
 	js := c.Connect(t)

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// This file edits running flows at random, in ways that leave their results unchanged. An edit adds, removes or moves a pass-through step
-// (an "extra"), or changes a step's address. Misrouted events are still caught: a skipped or repeated regular step shows in the event's
-// data, and an extra that is in every version must be called.
+// This file edits running flows at random, without changing their results. An edit adds, removes or moves a pass-through step (an "extra"),
+// or changes a step's address. The test still notices misrouted events. Regular steps write their names into the event's data, so a skipped
+// or repeated step shows there. And if an extra is in every version of the flow, the test requires a call to it.
 
 // extra is a step of a Sequence that passes its data through unchanged.
 type extra struct {
@@ -66,8 +66,8 @@ func (t *tree) edit(r *rand.Rand) {
 		}
 	}
 	switch how, i := r.IntN(7), r.IntN(len(n.positions)); {
-	// Change a step's address. This is safe only in a top-level flow that deduplicates: elsewhere, an event that is posted twice runs
-	// again, and the second run would get different idempotency keys.
+	// Change a step's address, but only in a top-level flow that deduplicates. Elsewhere, an event that is posted twice runs twice. A new
+	// address would give the second run different idempotency keys, so the step would act twice.
 	case how == 0 && n == t.root && t.deduplicate && (n.positions[i].extra != nil || n.positions[i].part.kind == step):
 		n.positions[i].address++
 	case how < 3 || len(extras) == 0:
@@ -104,7 +104,7 @@ func (h *History) ticksOf(e effect) int {
 	return 5
 }
 
-// serveExtra handles a call to an extra step. The caller must hold h.mu.
+// serveExtra handles a call to a pass-through step. The caller must hold h.mu.
 func (h *History) serveExtra(w http.ResponseWriter, x *extra, c *call, data, link string) {
 	if x.manner == failing && c.attempts <= int(dice(x.name, c.order)%16) {
 		w.WriteHeader(http.StatusInternalServerError)
@@ -128,8 +128,8 @@ func (h *History) letGoOn(link string, e effect) {
 	status, text := h.insist(http.MethodPost, link, func(http.Header) []byte { return nil })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// 410 Gone is fine if the event no longer waits for this answer: its order was cancelled, or its step was removed and then a crash
-	// ended the wait.
+	// Accept 410 Gone in two cases: the test cancelled the event, or an edit may have removed the step. After a crash, an event no longer
+	// waits for a removed step's answer.
 	if status != http.StatusAccepted && status != http.StatusOK && !(status == http.StatusGone && (h.orders[e.order].cancelled || !h.tree.extras[e.step].lasting)) {
 		h.fault("the link of %v answers %d, %q", e, status, text)
 	}

@@ -18,7 +18,7 @@ import (
 const (
 	// LargeBytes is the size of large events. A System can set its claim check threshold lower to exercise the payload store.
 	LargeBytes = 2 << 10
-	// answersWithin is how long a flow waits for a step that answers asynchronously. It outlasts all outages of a test together.
+	// answersWithin is how long a flow waits for a step's callback. It is longer than the total of all outages in a test.
 	answersWithin = 10 * time.Minute
 )
 
@@ -38,7 +38,7 @@ type System interface {
 	Runs() []Stay
 }
 
-// Stay describes where and why an unfinished run is stored.
+// Stay describes an unfinished run: the step at which it waits, and why.
 type Stay struct {
 	ID, Step, Reason string
 	DeadLetter       bool
@@ -133,8 +133,8 @@ func (h *History) Run(s System) error {
 		}
 	}
 	settled := h.settle()
-	// Keep waiting while expected step calls are missing. On a slow machine h.settle can return too early, because the list of unfinished
-	// runs that it checks is not an atomic snapshot.
+	// On a slow machine, h.settle can miss an unfinished run and return early, because it does not see an atomic snapshot. So keep waiting
+	// while expected step calls are missing.
 	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
 		h.Sleep(h.longestPause())
 		settled = h.settle()
@@ -230,7 +230,7 @@ func (h *History) insist(method, url string, fill func(http.Header) []byte) (sta
 	return 0, "no dispatcher has answered"
 }
 
-// cancel cancels an order. Without deduplication, a repeated post may still start another run of the order.
+// cancel cancels the runs of a test event. If the flow does not deduplicate, posting the event again can still start a new run.
 func (h *History) cancel(o *order) {
 	h.mu.Lock()
 	before := o.cancelled
@@ -315,7 +315,7 @@ func (h *History) left() (waiting, letters []Stay) {
 	return waiting, letters
 }
 
-// compare checks the observed effects and answers against the interpreter's predictions.
+// compare checks that the actual step calls and flow results match those that the reference interpreter predicts.
 func (h *History) compare(orders []*order) error {
 	h.busy.Wait()
 	want, answers, mayStay := make(map[effect]int), make(map[*order]result), false

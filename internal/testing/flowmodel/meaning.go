@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// conduct is how a step treats one order.
+// conduct is how a fake step behaves when it receives a particular test event.
 type conduct uint8
 
 const (
@@ -17,7 +17,7 @@ const (
 	ignores             // the step promises to answer later, but does so only when it is called again
 )
 
-// conductOf derives a step's behaviour only from its name and the order's name, so that the steps and the interpreter agree.
+// conductOf picks how step n behaves for a test event. It hashes their names, so the fake step and the interpreter pick the same.
 func (h *History) conductOf(n *node, order string) conduct {
 	switch d := dice(n.name, order) % 16; {
 	// If a Broker joins the replies, every step must reply. A missing reply would make the join wait for a day.
@@ -51,7 +51,7 @@ type result struct {
 
 const arrived, empty, failed, unwanted = "arrived", "empty", "failed", "unwanted"
 
-// meaning is the reference interpreter. It predicts which step calls (effects) one posted order causes.
+// meaning is the reference interpreter. It predicts the step calls that one test event causes.
 type meaning struct {
 	history *History
 	order   string

@@ -34,8 +34,7 @@ func (h *History) judgeRecords(orders []*order) (err error) {
 	}
 }
 
-// judgeRuns checks the run history of test events (orders) that share an ID. The argument left lists their runs that are still stored in
-// the system under test.
+// judgeRuns checks the recorded runs of the test events that have one event ID. The last argument lists those events' unfinished runs.
 func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) error {
 	var faults []error
 	fault := func(format string, args ...any) {
@@ -79,7 +78,8 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 			}
 		}
 	}
-	// A branch that finishes too late for its join is recorded as a separate run. So allow extra runs when dead letters are expected.
+	// Expect at least one run per event, and at most one per post. If dead letters are expected there may be more, because a branch that
+	// misses its join is recorded as a separate run.
 	if roots < len(orders) || roots > posts && !letters {
 		fault("has %d runs, want %d to %d", roots, len(orders), posts)
 	}

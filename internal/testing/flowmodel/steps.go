@@ -77,7 +77,7 @@ func (h *History) callOf(key string, e effect) *call {
 	return c
 }
 
-// checkNotCancelled records a fault if a new call begins after its order was cancelled. Calls already in flight may finish.
+// checkNotCancelled fails the test if a step gets a new call for a cancelled event. Calls already in flight may finish.
 func (h *History) checkNotCancelled(key string, e effect) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

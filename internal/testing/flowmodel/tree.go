@@ -119,7 +119,7 @@ func (w *writer) destination(n *node) string {
 		map[kind]string{sequence: "Sequence", joined: "Parallel"}[n.kind], n.namespace, n.name)
 }
 
-// step returns the YAML that refers to a step. For a step that answers late, it also writes a Service.
+// step returns the YAML that refers to a step. A step that answers by callback needs annotations, so it also gets a Service.
 func (w *writer) step(namespace, role, name string, answersLate bool, address int) string {
 	path := name
 	if address > 0 {

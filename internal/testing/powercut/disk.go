@@ -39,7 +39,8 @@ type Disk struct {
 	printed func(line string)
 	// removed is called when a JetStream message file (.blk) has been removed or replaced.
 	removed func()
-	// BlockSyncs counts syncs of JetStream message files outside object stores. Replaced counts message files that were compacted.
+	// BlockSyncs counts the syncs of JetStream's message files (.blk), ignoring those of object stores. Replaced counts how often
+	// compaction replaced a message file.
 	BlockSyncs, Replaced int
 }
 
@@ -70,7 +71,7 @@ type call struct {
 	names   map[string]*recordedFile
 }
 
-// NewDisk returns a Disk on which root does not exist yet.
+// NewDisk returns an empty Disk that tracks the files under root. The trace must begin before that folder is created.
 func NewDisk(root string, printed func(string), removed func()) *Disk {
 	return &Disk{
 		root: root, printed: printed, removed: removed,
@@ -210,9 +211,9 @@ func (d *Disk) path(args []string) string {
 	return filepath.Clean(path)
 }
 
-// Cut writes the files to a folder as a power loss would leave them now. Synced data always survives. Unsynced changes are either
-// all lost, or a random prefix of them survives in each file, since the OS may write them back at any time. With allNames,
-// unsynced directory changes survive too.
+// Cut writes the files to a folder as a power loss would leave them now. Synced data always survives. Half of the time, nothing else does.
+// Otherwise each file also keeps its unsynced changes up to a random point, since the OS may have flushed them. With allNames, unsynced
+// file creations, renames and removals survive too.
 func (d *Disk) Cut(to string, chance *rand.Rand, allNames bool) error {
 	names, lucky := d.saved, chance.IntN(2) == 0
 	if allNames {

@@ -10,22 +10,23 @@ import (
 //
 //	sidestep-keys: <scope of the run>;<identity>.<exit>;<identity>.<exit>...
 //
-// The steps are in slip order. The header is separate because older sidecars reject unknown fields in a slip. They ignore this
-// header, so their steps get no key.
+// The scope is a hash from which all keys of the run are derived. One KeyStep follows for each entry of Slip.Steps. This data is not
+// part of the Slip, because older sidecars reject unknown fields there. They ignore this header, and call their steps without a key.
 const KeysHeader = "sidestep-keys"
 
 // KeyStep is one step in a KeysHeader.
 type KeyStep struct {
-	// Identity identifies the step. If empty, the step gets no key.
+	// Identity is the step's ID, which is hashed into its Idempotency-Key. If it is empty, the step is called without a key.
 	Identity string
-	// Exit, if set, is mixed into the idempotency keys of all later steps; see After.
+	// Exit is an ID that is set if the step's answer leaves its flow. It is hashed into the idempotency keys of all later steps. An event
+	// that reaches a step twice, as in a loop, thus has a different key each time.
 	Exit string
 }
 
 // String returns the step as it is appended to a KeysHeader.
 func (s KeyStep) String() string { return ";" + s.Identity + "." + s.Exit }
 
-// Key returns the step's Idempotency-Key within the given scope, or "" if the step gets no key.
+// Key hashes the run's scope (see KeysHeader) and s.Identity into the step's Idempotency-Key. It returns "" if either is empty.
 func (s KeyStep) Key(of string) string {
 	if s.Identity == "" || of == "" {
 		return ""
@@ -33,7 +34,7 @@ func (s KeyStep) Key(of string) string {
 	return scope.Key(of, s.Identity)
 }
 
-// After takes the scope of step s, and returns the scope of the steps after it. A scope is an input to a step's idempotency key.
+// After returns the scope to pass to Key for the steps that follow s. It differs from the given scope only if s.Exit is set.
 func (s KeyStep) After(of string) string {
 	if s.Exit == "" || of == "" {
 		return of
@@ -41,10 +42,10 @@ func (s KeyStep) After(of string) string {
 	return scope.Within(of, s.Exit)
 }
 
-// Keys are the steps in a KeysHeader.
+// Keys is the part of a KeysHeader that lists the steps, still unparsed: "<identity>.<exit>;<identity>.<exit>...".
 type Keys string
 
-// ParseKeys splits the value of a KeysHeader. The value needs no validation, because it is hashed before any step sees it.
+// ParseKeys splits the value of a KeysHeader. It validates nothing, because steps never see these strings, only hashes of them.
 func ParseKeys(value string) (scope string, steps Keys) {
 	scope, rest, _ := strings.Cut(value, ";")
 	return scope, Keys(rest)

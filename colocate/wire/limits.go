@@ -17,19 +17,19 @@ type Limits struct {
 	Steps int
 	// Room is the maximum event.RecordSize of an event between two steps; 0 means no limit. A larger event stops the chain.
 	Room int
-	// SpillAfter is how long a chain waits for a busy step, to the microsecond, before its event goes back to the dispatcher. The first
-	// step uses Wait instead. With NoLimit, only the sidecar's own limit applies.
+	// SpillAfter is how long the sidecar waits for a busy step before it returns the event to the dispatcher. For the first step, Wait
+	// applies instead. The precision is a microsecond. With NoLimit, only the sidecar's own limit applies.
 	SpillAfter time.Duration
-	// Wait is how long to queue if the first step is busy, to the microsecond; the sidecar may cap it. If zero, the sidecar answers Busy
-	// at once. Dispatchers set it when moving an event here from another busy pod.
+	// Wait is how long the request may queue if the first step is busy. If it is zero, the sidecar answers Busy at once. A dispatcher sets
+	// it after another pod was too busy for the event. The sidecar may cap it. The precision is a microsecond.
 	Wait time.Duration
-	// Budget limits the work that a crash can lose: after this long, the chain stops before its next step so that the event can be stored.
-	// Transfers of large data do not count. The precision is a microsecond, and NoLimit turns it off.
+	// Budget limits how much work a crash can lose. After this long, the sidecar starts no further step, and returns the event so that it
+	// can be stored. Time spent transferring large data does not count. The precision is a microsecond. NoLimit turns it off.
 	Budget time.Duration
 	// Traced makes the sidecar derive a new trace context (event.Trace.Next) for each step after the first. If it is false, each step gets
 	// the trace context found in its input event.
 	Traced bool
-	// Stepwise disables streaming an answer to the next step. Older sidecars ignore it.
+	// Stepwise makes the sidecar read each answer in full before it calls the next step, instead of streaming. Older sidecars ignore it.
 	Stepwise bool
 	// Carry lists, comma-separated, the event attributes to copy from each step's input to its answer. The sidecar must announce
 	// Handshake.Carries.

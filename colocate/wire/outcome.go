@@ -18,7 +18,7 @@ type Kind uint8
 const (
 	// Completed means that the last step answered, or an earlier step answered without an event.
 	Completed Kind = iota + 1
-	// Spilled means that the chain stopped before a step. That step's input returns to the dispatcher.
+	// Spilled means that the sidecar could not finish all steps. The dispatcher takes over at the first unfinished step.
 	Spilled
 	// Busy means that the pod had no capacity and ran nothing. The status is always 503.
 	Busy
@@ -28,12 +28,12 @@ var kinds = [...]string{Completed: "completed", Spilled: "spilled", Busy: "busy"
 
 func (k Kind) String() string { return name(kinds[:], int(k)) }
 
-// Reason is why a chain stopped early.
+// Reason is why the sidecar stopped before it had finished all steps.
 type Reason uint8
 
-// The reasons for a Spilled outcome.
+// The values of Outcome.Reason.
 const (
-	// Overload means that the step stayed at its concurrency limit for longer than Limits.SpillAfter, or is down (see Seen.Away).
+	// Overload means that the step could not take the event. It was busy for longer than Limits.SpillAfter, or it is down (Seen.Away).
 	Overload Reason = iota + 1
 	// Status means that the step answered with an unsuccessful status, or with an invalid event.
 	Status
@@ -42,10 +42,10 @@ const (
 	// Unreachable means that the connection broke before the answer was complete. Older sidecars also report it when they cannot
 	// connect at all; Outcome.Away detects that case.
 	Unreachable
-	// Checkpoint means that Limits.Budget is used up.
+	// Checkpoint means that the steps have run for longer than Limits.Budget, so it is time to store the event.
 	Checkpoint
-	// TooLarge means that an event exceeded Limits.Room or did not fit in the sidecar. That event may be the step's input, its answer, or
-	// the input's copy for Slip.Entering. The step may have run, but is not at fault. Retry without the sidecar.
+	// TooLarge means that an event was too large for Limits.Room or for the sidecar. The dispatcher should retry without the sidecar. The
+	// event can be the step's input, its answer, or the copy that Slip.Entering asks for. The step may have run, but has not failed.
 	TooLarge
 	// NotMine means that the routing slip is invalid or is for another pod. No step was run.
 	NotMine
@@ -65,23 +65,23 @@ func name(names []string, i int) string {
 	return "unknown"
 }
 
-// Attempted reports whether a chain that stopped for this reason has used up one delivery attempt of the step.
+// Attempted reports whether r means that a call to the step failed, which counts as a delivery attempt.
 func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Unreachable }
 
-// Outcome describes how a chain ended in a pod.
+// Outcome is the sidecar's report to the dispatcher: which steps ran, and why it stopped.
 type Outcome struct {
 	Kind Kind
-	// Event is true if the response contains an event: the chain's result, or the next step's input if the chain stopped early. The event
-	// that the dispatcher sent is not sent back.
+	// Event is true if the response contains an event. That is the final answer or, if the sidecar stopped early, the input of the
+	// unfinished step. If that input is the request's own event, it is left out, because the dispatcher has it already.
 	Event bool
 	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool
-	// Entering is how many bytes at the start of the body hold a copy of the last step's input; 0 if none. The final event's data follows
-	// them.
+	// Entering is nonzero if the response also contains the last step's input, as Slip.Entering requests. The first Entering bytes of the
+	// body are that input. The rest is the final event's data.
 	Entering int
 
-	// Step is the index in Slip.Steps at which the chain stopped early. If the sidecar chose the route (Slip.Choose), Step counts the
-	// steps that ran.
+	// Step is the index in Slip.Steps of the step at which the sidecar stopped early. With Slip.Choose, steps can run in any order, and
+	// Step is instead the number of steps that ran.
 	Step   int
 	Reason Reason
 	Seen   Seen
@@ -90,16 +90,16 @@ type Outcome struct {
 	Ran []Timing
 	// Moved is the time spent transferring large event data, to the microsecond. The steps' timings include this time.
 	Moved time.Duration
-	// Referred has bit n set if call n of the chain, counting from 0, got its data by reference.
+	// Referred marks the calls that got a URL for their data, instead of the data itself. Bit 0 stands for the first call.
 	Referred uint64
-	// Order lists the steps that answered, as indexes into Slip.Steps. If the chain stopped early (Spilled), the last entry is the step
-	// where it stopped. Order is set only if the sidecar chose the route (Slip.Choose).
+	// Order is set only if the sidecar picked the steps itself (Slip.Choose). It lists the steps that answered, as indexes into Slip.Steps.
+	// If the sidecar stopped early, one more entry names the step at which it stopped.
 	Order []uint8
 }
 
 // Timing is how long a step took, with microsecond precision.
 type Timing struct {
-	// Wait is the time spent waiting for a slot, and Took is the duration of the call.
+	// Wait is how long the call queued because the step was at its concurrency limit. Took is the duration of the call.
 	Wait, Took time.Duration
 }
 
@@ -116,13 +116,13 @@ type Seen struct {
 	Body []byte
 	// Error is a human-readable message, truncated to MaxSeenError bytes.
 	Error string
-	// Away means that the step never got the event, because it is not listening or the pod is stopping. Try another pod instead of
-	// waiting. Older dispatchers ignore this field, so Reason is set to Overload, which also makes them try another pod.
+	// Away means that the step never got the event: it is not listening, or the pod is stopping. The dispatcher should try another pod at
+	// once. Older dispatchers do not know this field. To make them try another pod too, the sidecar also sets Reason to Overload.
 	Away bool
-	// Ended means that the call failed, and the step was then found dead. The step may have got the event, or may have died earlier and
-	// left a stale keep-alive connection. Reason is Unreachable.
+	// Ended means that the call failed, and the sidecar then found that the step had died. It is unknown whether the step got the event: it
+	// may have died earlier and left a stale keep-alive connection. Outcome.Reason is Unreachable.
 	Ended bool
-	// Busy means that this attempt does not use up one of the step's retries. It is copied from egress.Result.Busy.
+	// Busy means that the step rejected the event for lack of capacity, which does not use up a retry. See egress.Result.Busy.
 	Busy bool
 }
 
@@ -135,8 +135,8 @@ const (
 // ErrTimeout is wrapped in the error from Outcome.Result if the step timed out.
 var ErrTimeout = errors.New("no answer within its timeout")
 
-// Older sidecars report a dead step only through these texts, after the URL in Seen.Error. The first stands for Seen.Away: the dial
-// failed. The second stands for Seen.Ended: a keep-alive connection closed, and the redial failed.
+// Older sidecars set neither Seen.Away nor Seen.Ended, so we look for these texts in Seen.Error. oldAway means that the dial failed.
+// oldEnded means that a keep-alive connection closed and the redial failed.
 const (
 	oldAway  = "cannot connect"
 	oldEnded = "kept connection was closed, then: cannot connect"
@@ -387,7 +387,7 @@ func (o *Outcome) setRan(v string) bool {
 	return true
 }
 
-// setOrder parses the indexes of the chosen steps, and rejects duplicates.
+// setOrder parses comma-separated step indexes into o.Order. It returns false for an invalid or repeated index.
 func (o *Outcome) setOrder(v string) bool {
 	if len(o.Order) > 0 {
 		return false

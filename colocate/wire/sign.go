@@ -11,17 +11,17 @@ import (
 // Lifetime is how long a routing slip stays valid after it was signed.
 const Lifetime = 5 * time.Minute
 
-// domain is prefixed to a slip before signing, so that the signature is not valid for any other kind of message.
+// domain is prepended to a Slip's bytes before signing, so that nobody can reuse the signature for another kind of message.
 const domain = "sidestep slip 1\x00"
 
 var encoding = base64.RawURLEncoding
 
-// Key identifies a slip in a Signer's cache.
+// Key is the key under which a Signer caches a signed Slip.
 type Key struct {
-	// Pod is Slip.Pod.
+	// Pod identifies the pod that is to run the steps, as in Slip.Pod.
 	Pod string
-	// Chain is the rest of the cache key, chosen by the caller. It must change whenever the slip's content would, as with new steps or a
-	// new routing table.
+	// Chain is any string that identifies the Slip's content. The caller must use a new string when the steps or the routing table change,
+	// or it will get a stale Slip from the cache.
 	Chain string
 }
 
@@ -40,7 +40,7 @@ type signed struct {
 	expires time.Time
 }
 
-// maxSigned bounds a Signer's cache, in bytes of header.
+// maxSigned limits the total size of the headers that a Signer caches, in bytes.
 const maxSigned = 8 << 20
 
 // entryOverhead is roughly the memory that a cache entry needs besides its header.
@@ -51,8 +51,8 @@ func NewSigner(key ed25519.PrivateKey) *Signer {
 	return &Signer{key: key, now: time.Now, slips: make(map[Key]signed)}
 }
 
-// Header returns the value of the slip header for k. It calls the build function if the slip is not in the cache or has less than
-// half of its Lifetime left. Header returns the same errors as Sign.
+// Header returns the signed Slip that is cached under k, as a header value. If there is none, or half of its Lifetime has passed, Header
+// calls build, and signs and caches the result. It returns the same errors as Sign.
 func (s *Signer) Header(k Key, build func() *Slip) (string, error) {
 	now := s.now()
 	s.mu.RLock()
@@ -103,10 +103,10 @@ func (s *Signer) drop(k Key, e signed) {
 	delete(s.slips, k)
 }
 
-// ErrLarge means that a slip exceeds MaxSlipBytes, so the chain must be shortened. It wraps ErrSlip.
+// ErrLarge means that an encoded Slip exceeds MaxSlipBytes. The caller must list fewer steps. It wraps ErrSlip.
 var ErrLarge = fmt.Errorf("%w: too large", ErrSlip)
 
-// Sign returns the value of the slip header, bypassing the cache. Errors wrap ErrSlip.
+// Sign encodes and signs a Slip, and returns it as a header value. It does not use the cache. Errors wrap ErrSlip.
 func (s *Signer) Sign(slip *Slip) (string, error) {
 	if err := slip.validate(); err != nil {
 		return "", err

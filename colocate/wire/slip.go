@@ -10,28 +10,28 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Slip is a routing slip: the list of steps that one pod is to run, in order.
+// Slip is a routing slip. A dispatcher signs it and sends it with an event, to tell a pod's sidecar which steps to run, in order.
 type Slip struct {
-	// Pod is the id from the pod's Handshake. Other pods refuse the slip.
+	// Pod is the id that the target pod gave in its Handshake. Any other pod refuses to run the steps.
 	Pod string
 	// Namespace is the pod's namespace.
 	Namespace string
-	// Expires is the expiry time, in whole seconds. If zero, the slip expires Lifetime after it is signed.
+	// Expires is when the Slip stops being valid, in whole seconds. It defaults to the time of signing plus Lifetime.
 	Expires time.Time
-	// Entering asks the sidecar to send back the last step's input too. The dispatcher needs it as the dead letter if the final event
-	// cannot be delivered. The event that the dispatcher itself sent is not sent back. An input that is too large stops the chain before
-	// the last step.
+	// Entering asks the sidecar to send back the last step's input along with its answer. If the answer cannot be delivered, that input
+	// becomes the dead letter. The sidecar omits the input if it is the request's own event. If the input is too large to send back, the
+	// sidecar stops before the last step.
 	Entering bool
 	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool
-	// Choose lets the sidecar pick each next step by matching the last answer against Step.If, instead of going in list order. Each step
-	// runs at most once, and the chain ends when none matches. The sidecar must announce Handshake.Chooses.
+	// Choose makes the sidecar route by filter instead of in list order. After each answer, it runs a step whose Step.If matches that
+	// answer, or stops if there is none. No step runs twice. Set Choose only if the sidecar announced Handshake.Chooses.
 	Choose bool
 	// Steps has between 1 and MaxSteps entries, with distinct UIDs.
 	Steps []Step
 }
 
-// Step describes one call in a slip. The sidecar makes it with egress.Client, and sets "Prefer: reply".
+// Step tells the sidecar how to call one step. The sidecar uses egress.Client for the call, and sets "Prefer: reply".
 type Step struct {
 	// UID of the Subscription.
 	UID string
@@ -47,8 +47,8 @@ type Step struct {
 	Authorization string
 	// Timeout limits the attempt. If zero, the sidecar's default of 10 min applies.
 	Timeout time.Duration
-	// Reference passes a payload that is on disk to the step as a file, instead of in the request body. The step may answer with a file
-	// too.
+	// Reference applies when the event's data is on disk. The step then gets the file's URL, instead of the data in the request body. The
+	// step may answer with a file too.
 	Reference bool
 	// HTTPLink gives the step a loopback http URL for the payload, instead of a file URL. The sidecar must announce Handshake.HTTPLinks.
 	HTTPLink bool
@@ -56,7 +56,7 @@ type Step struct {
 	TLS bool
 	// Format is the content mode in which the event is sent.
 	Format egress.Format
-	// If lists the conditions that an answer must match to be routed to this step. It requires Slip.Choose.
+	// If is the step's filter: the previous step's answer must match these conditions. It is allowed only with Slip.Choose.
 	If []plain.Condition
 }
 
@@ -68,10 +68,10 @@ const (
 	maxAuthorization = 16 << 10
 )
 
-// ErrSlip means that a slip is malformed, or that a field exceeds its limit.
+// ErrSlip means that a Slip is malformed, or that one of its fields exceeds a limit.
 var ErrSlip = errors.New("invalid slip")
 
-// Flag bits of an encoded slip. A slip with an unknown flag is rejected, because ignoring the flag might bypass a restriction.
+// Flag bits of an encoded Slip. The parser rejects unknown flags, because a flag might be a restriction that must not be ignored.
 const (
 	flagEntering = 1 << iota
 	flagDiscard

@@ -16,7 +16,7 @@ const Skew = 30 * time.Second
 // MaxKeys limits the number of keys in a Verifier, because a forged slip costs one signature check per key.
 const MaxKeys = 16
 
-// Errors with which a Verifier refuses a slip, in addition to ErrSlip and ErrVersion. They may be wrapped.
+// Errors that Verifier.Verify returns, possibly wrapped. It can also return ErrSlip and ErrVersion.
 var (
 	ErrForged   = errors.New("slip is not signed by a trusted key")
 	ErrExpired  = errors.New("slip has expired")
@@ -41,11 +41,11 @@ type verified[T any] struct {
 	value   T
 }
 
-// maxVerified bounds a Verifier's cache, in bytes of header.
+// maxVerified limits the total size of the headers that a Verifier caches, in bytes.
 const maxVerified = 2 << 20
 
-// NewVerifier returns a Verifier that trusts no key yet. If namespace is empty, it accepts routing slips for any namespace. After checking
-// a signature, Verify calls prepare synchronously to convert the slip to a T or reject it.
+// NewVerifier returns a Verifier that rejects everything until Trust gives it keys. An empty namespace matches any namespace. The prepare
+// function converts a Slip to a T, or rejects it. Verify calls it synchronously, after checking the signature.
 func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *Verifier[T] {
 	return &Verifier[T]{
 		pod: pod, namespace: namespace, prepare: prepare, now: time.Now,
@@ -53,7 +53,7 @@ func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *
 	}
 }
 
-// Trust replaces the trusted keys and clears the cache, so that all slips are verified again.
+// Trust replaces the trusted keys. It clears the cache, so that every signature is checked against the new keys.
 func (v *Verifier[T]) Trust(keys []ed25519.PublicKey) error {
 	if len(keys) > MaxKeys {
 		return fmt.Errorf("%d keys, at most %d are taken", len(keys), MaxKeys)
@@ -100,7 +100,7 @@ func (v *Verifier[T]) Verify(header string) (T, error) {
 	return value, nil
 }
 
-// check parses and validates a slip. It verifies the signature last, so that a flood of slips for other pods is cheap to refuse.
+// check parses and validates a Slip. The costly signature check comes last, so a flood of requests meant for other pods is cheap.
 func (v *Verifier[T]) check(header string, keys []ed25519.PublicKey, now time.Time) (*Slip, error) {
 	if len(header) > MaxSlipBytes {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d are taken", ErrSlip, len(header), MaxSlipBytes)
@@ -153,7 +153,7 @@ func open(header string) (body string, signature []byte, err error) {
 	return string(b), signature, nil
 }
 
-// keep caches a slip that was verified with the given keys, unless the trusted keys have changed since.
+// keep caches a verified header. It does nothing if Trust replaced the keys while the header was being verified.
 func (v *Verifier[T]) keep(header string, e verified[T], keys []ed25519.PublicKey, now time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -20,8 +20,8 @@ type Attempt struct {
 	ID     string `json:"id"`
 	Source string `json:"source"`
 	Type   string `json:"type"`
-	// Step is the step's display name. Entry is the run's internal ID (Run.Entry). StoredFor is the subscription whose log holds the
-	// event's durable copy; it is empty while the call waits for a concurrency slot.
+	// Step is the step's display name. Entry is the run's internal ID (Run.Entry). StoredFor is the subscription that read the event from
+	// the log, which may be an earlier step. It is empty while the call waits for a concurrency slot.
 	Step      string `json:"step,omitempty"`
 	Entry     string `json:"entry,omitempty"`
 	StoredFor string `json:"storedFor,omitempty"`

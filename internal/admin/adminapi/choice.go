@@ -267,8 +267,8 @@ func bad(format string, v ...any) error {
 	return &Error{Status: http.StatusBadRequest, Text: fmt.Sprintf(format, v...)}
 }
 
-// FlowOfStep returns the flow that a step belongs to. A Trigger's channel does not name its Broker, so the Broker is taken from the reply
-// channel ("namespace/name").
+// FlowOfStep returns the flow that a step belongs to, usually derived from the name of its channel. For a Trigger, that name does not
+// include the Broker, so FlowOfStep uses the name of the reply channel ("namespace/name") instead.
 func FlowOfStep(channel, reply string) (flow, kind string) {
 	_, to, _ := strings.Cut(reply, "/")
 	_, own := sequence.OwnerOf(channel)

@@ -84,8 +84,9 @@ func (h *handler) act(do route, also ...string) http.HandlerFunc {
 // page cannot set it either, because the browser would first send a CORS preflight.
 const CommandHeader = "Sidestep-Command"
 
-// commanded tells an operator's command from an event that was delivered to the admin API. A command has CommandHeader. For older clients
-// and "curl -X POST", an empty request without event headers counts too.
+// commanded reports whether r is an operator's command. A subscription could point at the admin API, and its events must not trigger
+// actions. Commands carry CommandHeader. Older clients and "curl -X POST" lack it, so their requests pass if they have no body and no event
+// headers.
 func commanded(r *http.Request) bool {
 	if r.Header.Get(CommandHeader) != "" {
 		return true

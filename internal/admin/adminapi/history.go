@@ -38,7 +38,8 @@ type Hop struct {
 	// Bytes is the size of the data. Reference is set if the data was passed by reference rather than inline.
 	Bytes     int64 `json:"bytes"`
 	Reference bool  `json:"reference,omitempty"`
-	// Leg is the kind of destination, such as ToStep. Travel is how the event got here, such as Stored.
+	// Leg says where this attempt sent the event, for example to a step or to a dead letter sink. Travel says where the event came from,
+	// for example from the log or straight from the previous step.
 	Leg          string `json:"leg"`
 	Travel       string `json:"travel"`
 	Namespace    string `json:"namespace"`
@@ -54,7 +55,7 @@ type Hop struct {
 	Answer string `json:"answer,omitempty"`
 	// ColdStart is the part of Took spent waiting for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
-	// Queued is the part of Took spent waiting for a slot, before the call was sent.
+	// Queued is the part of Took that the call spent waiting for a concurrency slot.
 	Queued time.Duration `json:"queuedNs,omitempty"`
 	// Slow is set if the call took several times longer than usual.
 	Slow bool `json:"slow,omitempty"`
@@ -65,8 +66,8 @@ type Hop struct {
 	Answered     bool   `json:"answered,omitempty"`
 	AnswerID     string `json:"answerId,omitempty"`
 	AnswerSource string `json:"answerSource,omitempty"`
-	// Task is the path of the workflow task that this hop concerns: the task that called, failed or is waiting. Began lists the
-	// tasks started since the run's previous hop. A very long list is truncated.
+	// Task is the path of the workflow task that made the call, failed or is waiting. Began lists the tasks that have started since the
+	// run's previous Hop. It is truncated if it is very long.
 	Task  string  `json:"task,omitempty"`
 	Began []Begun `json:"began,omitempty"`
 	// Abandoned is set if the workflow cancelled the call because it no longer needs the answer.
@@ -83,11 +84,11 @@ type Hop struct {
 	Late bool `json:"late,omitempty"`
 	// Due is when a stored event should be delivered. Nil means immediately.
 	Due *time.Time `json:"due,omitempty"`
-	// Ending is a special outcome for the event or its dead letter, such as Dropped or Redriven. It is empty for an ordinary hop.
+	// Ending is set if the Hop records more than an ordinary attempt, for example that the event was Dropped or Redriven.
 	Ending string `json:"ending,omitempty"`
 	// Why is a readable reason for the failure. It is empty if the attempt succeeded.
 	Why string `json:"why,omitempty"`
-	// Pod is the pod that ran the step. Spilled, if set, says why the event could not be passed straight from one step to the next here.
+	// Pod is the pod that ran the step. Spilled says why direct step-to-step delivery stopped just before this attempt, if it did.
 	Pod     string `json:"pod,omitempty"`
 	Spilled string `json:"spilled,omitempty"`
 	// Missed counts the hops dropped from the live stream before this one, because the reader could not keep up.
@@ -98,16 +99,16 @@ type Hop struct {
 	Input  *history.Data `json:"input,omitempty"`
 	Output *history.Data `json:"output,omitempty"`
 
-	// These fields describe an attempt that is still in flight (UnderWay), whose Took is the duration so far. Called is when its Timeout
-	// started, or nil while it waits for a concurrency slot. Steps is how many steps the called pod may run before it responds; 0 for a
-	// plain call.
+	// UnderWay is set if the attempt is still in flight; Took is then its duration so far. The next three fields apply only in that case.
+	// Called is when Timeout began to run, or nil while the call waits for a concurrency slot. Steps is how many steps the called pod may
+	// run before it responds, or 0 for a plain call.
 	UnderWay bool          `json:"underWay,omitempty"`
 	Called   *time.Time    `json:"called,omitempty"`
 	Timeout  time.Duration `json:"timeoutNs,omitempty"`
 	Steps    int           `json:"steps,omitempty"`
 }
 
-// Values of a hop's Leg and Travel.
+// Values of Hop.Leg (ToStep to FromOutside) and of Hop.Travel (the rest).
 const (
 	ToStep         = "step"
 	ToReply        = "reply"
@@ -125,8 +126,8 @@ const (
 	Repeat   = "repeat"   // a duplicate of an accepted event; it started no run
 	Dropped  = "dropped"  // deleted without having been delivered
 	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
-	// LeftOut means that the event skipped a step that was removed from its flow. Hop.Subscription then names where the event was stored,
-	// not the skipped step.
+	// LeftOut means that the event skipped a step, because the step was removed from the flow. Hop.Subscription does not name that step. It
+	// names the subscription for which the event was stored.
 	LeftOut  = "left-out"
 	WayEnded = "way-ended" // the flow was changed, and has neither a further step nor a reply to send the answer to
 
@@ -150,7 +151,7 @@ func (h *Hop) Failed() bool {
 	return !h.UnderWay && (h.Error != "" || h.Status < 200 || h.Status > 299)
 }
 
-// EndsRun reports whether the hop records the failure of a workflow run. A call that caused the failure is a separate hop.
+// EndsRun reports whether h records that a workflow run failed. If a failed call was the cause, that call has its own Hop.
 func (h *Hop) EndsRun() bool { return h.Leg == ToStep && h.Final && h.Task+h.WorkflowID != "" }
 
 // IsCall reports whether the hop is an attempt to call a step, a sink or a workflow's inner flow.
@@ -162,13 +163,13 @@ func (h *Hop) IsCall() bool {
 type Seen struct {
 	// Since is the time from which all delivery attempts (hops) are still in memory. Older hops may have been evicted.
 	Since time.Time `json:"since"`
-	// Bytes is the memory that recorded delivery attempts use, and MaxBytes is its limit; 0 turns recording off. Sample is the fraction (0
-	// to 1) of trouble-free events that are kept longer than the rest.
+	// Bytes is the memory that recorded delivery attempts use. MaxBytes is its limit; 0 turns recording off. Of the events that had no
+	// trouble, only a sample is kept for longer. Sample is that fraction, from 0 to 1.
 	Bytes    int64   `json:"bytes"`
 	MaxBytes int64   `json:"maxBytes"`
 	Sample   float64 `json:"sample"`
 	Events   []Event `json:"events"`
-	// Searched is set if the stored events, too, were searched for the id. Stored lists the matches that are not in Events.
+	// Searched is set if the search for the id also covered the events in storage. Stored lists those that were found only there.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
 	// Older is the EventChoice.Before value for the next page, or nil on the last page.
@@ -195,7 +196,7 @@ type Event struct {
 // ToldRun holds the details that history records about a run, other than its hops.
 type ToldRun struct {
 	history.Summary
-	// Tasks and HasData are as in RecordedRun.
+	// Tasks lists the tasks of the run's last workflow definition. HasData is set if history stores the run's data.
 	Tasks   []Task        `json:"tasks,omitempty"`
 	HasData bool          `json:"hasData,omitempty"`
 	Input   *history.Data `json:"input,omitempty"`

@@ -21,7 +21,7 @@ type Hour struct {
 	// Calls counts the step's calls, and Failed counts its failed calls.
 	Calls  [HourMinutes]int64 `json:"calls"`
 	Failed [HourMinutes]int64 `json:"failed"`
-	// Lag counts the events that were unacked, awaiting a late answer or waiting in a join. It is -1 if unknown.
+	// Lag is each minute's backlog, or -1 if unknown. It counts unacked events, and those that await a join or an asynchronous answer.
 	Lag [HourMinutes]int64 `json:"lag"`
 }
 

@@ -35,14 +35,16 @@ type Join struct {
 	// Continues is set if a join that times out forwards the parts that have arrived. If it is not set, those parts become a dead
 	// letter.
 	Continues bool `json:"continues,omitempty"`
-	// AnswersWithin is set if this join is where events wait for a step's asynchronous answers. It is how long the step may take.
+	// AnswersWithin is how long a step that responds with 202 may take to post its real answer. It is set only for the joins in which
+	// events wait for such answers.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
-	// Workflow is set if this join belongs to a workflow. The workflow's runs wait here for answers and events.
+	// Workflow is set if the join is where a workflow's runs wait for asynchronous answers and for events.
 	Workflow bool `json:"workflow,omitempty"`
-	// Leads is set if the responding process is the join's leader. Unknown warns that this report may miss some waiting events.
+	// Leads is set if the responding process is the join's leader, the only process that can list its waiting events. Unknown is set if
+	// events may be waiting that this report could not list.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
-	// Keys is the total number of waits. Waits lists the waits that match the query.
+	// Keys counts all groups of events that are still incomplete in this join. Waits lists the groups that match the query.
 	Keys  int    `json:"keys"`
 	Waits []Wait `json:"waits,omitempty"`
 }
@@ -88,13 +90,13 @@ func (w *Wait) Names() (come, missing string) {
 	return strings.Join(lists[0], ", "), strings.Join(lists[1], ", ")
 }
 
-// Ended reports how many waits an operator's request released or dropped.
+// Ended is the result of Joiner.EndWaits: how many incomplete groups of events were released or dropped.
 type Ended struct {
 	Waits int `json:"waits"`
 }
 
-// WaitChoice selects joins that are still waiting for events. Choice.ID may be a Wait.ID, or the event id or run id of an event that has
-// arrived.
+// WaitChoice selects incomplete groups of events in joins. Choice.ID matches a group's Wait.ID, or the current or original id of any event
+// in the group.
 type WaitChoice struct {
 	Choice
 	// Keys are values of Wait.Key.
@@ -127,9 +129,9 @@ func waitChoiceOf(r *http.Request, c Choice) (WaitChoice, error) {
 	return choice, nil
 }
 
-// Joiner lists joins and ends their waits.
+// Joiner lets an operator list the events that wait in joins, and release or drop them.
 type Joiner interface {
-	// Joins lists the chosen joins, each with up to Limit of its waits, the oldest first.
+	// Joins lists the chosen joins. For each, it includes up to c.Limit incomplete groups of events, the oldest first.
 	Joins(ctx context.Context, c WaitChoice) ([]Join, error)
 	// EndWaits makes the chosen incomplete joins continue without their missing parts. If drop is set, it deletes them instead.
 	EndWaits(ctx context.Context, c WaitChoice, drop bool) (int, error)

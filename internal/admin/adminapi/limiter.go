@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// poolBytes is the size of each memory pool. It excludes the reserve that budget.Usage adds to keep one namespace from starving the
+	// poolBytes is the size of each memory pool. budget.Usage allows 50% more, so that a namespace that fills a pool does not lock out the
 	// others.
 	poolBytes = 64 << 20
 	// maxAnswerBytes limits the size of a response, and is far above any page of a list. A larger response fails; it is not truncated.
 	maxAnswerBytes = 64 << 20
 
-	// How many bytes each kind of request reserves in its memory pool while its response is built. Only so many reservations fit in a
-	// pool, so these sizes also limit the number of concurrent requests.
+	// A request reserves this many bytes in a memory pool while its response is built. The amount depends on the kind of request. The
+	// larger it is, the fewer requests of that kind can run at once.
 	runReservation    = 32 << 20
 	listReservation   = 16 << 20
 	smallReservation  = 4 << 20
@@ -71,7 +71,8 @@ func LimitedHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Limited(w, r, Choice{}, next.ServeHTTP) })
 }
 
-// Limited serves a request within its namespace's memory share, or rejects it. Without a Limiter it serves every request.
+// Limited reserves memory for a request, charged to its namespace, and then calls serve. It rejects the request if no memory becomes free
+// in time. If the request did not pass through Limiter.Wrap, Limited just calls serve.
 func Limited(w http.ResponseWriter, r *http.Request, c Choice, serve http.HandlerFunc) {
 	l, _ := r.Context().Value(limiterKey{}).(*Limiter)
 	if l == nil {

@@ -24,7 +24,7 @@ type Migration struct {
 	Moved   int `json:"moved"`
 	Stay    int `json:"stay"`
 	Current int `json:"current"`
-	// Busy counts the runs that are executing or about to. Each migrates once its current calls end, if it then fits the new definition.
+	// Busy counts the runs that are executing, or about to. They migrate when their calls end, if they can use the new definition then.
 	Busy int `json:"busy,omitempty"`
 	// Groups summarises the runs that move and the runs that stay, with up to MostGroups groups of each kind.
 	Groups []MigratedRuns `json:"groups,omitempty"`
@@ -47,7 +47,7 @@ type MigratedRuns struct {
 type Migrator interface {
 	// Migrate migrates the waiting runs of the chosen workflow. If c.ID is set, it migrates only the runs with that id.
 	Migrate(ctx context.Context, c Choice, dryRun bool) (Migration, error)
-	// Migrated makes the process load all migrations stored so far.
+	// Migrated tells this process that another one has migrated runs. It then loads all stored migrations.
 	Migrated(ctx context.Context, c Choice) error
 }
 

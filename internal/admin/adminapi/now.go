@@ -30,12 +30,12 @@ type Now struct {
 	Paused bool `json:"paused,omitempty"`
 	// Wait is the Wait.ID if the event is waiting in a join.
 	Wait string `json:"wait,omitempty"`
-	// Late is set if the event is waiting for a step's late answer.
+	// Late is set if the step responded with 202, and the event is waiting for the step to post its real answer.
 	Late bool `json:"late,omitempty"`
 	// Letter and LetterSource are the id and source of the stored dead letter. A step may have changed them from the original.
 	Letter       string `json:"letter,omitempty"`
 	LetterSource string `json:"letterSource,omitempty"`
-	// StepRemoved is set if a redrive of the dead letter needs Choice.SkipRemoved.
+	// StepRemoved is set if the step that failed is no longer in the flow. A redrive must then set Choice.SkipRemoved.
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// Caught describes the first few errors that the run's catch clauses handled. It is set only for runs in history.
 	Caught []string `json:"caught,omitempty"`
@@ -46,7 +46,7 @@ type Now struct {
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State, which can also be Faulted. To match run history, Done is displayed as "completed" and NotKnown as "unknown".
+// Values of Now.State; Faulted is one too. Users see Done as "completed" and NotKnown as "unknown", the words that run history uses.
 const (
 	Waiting   = "waiting"   // stored, and not yet sent to its step
 	AtStep    = "under way" // a step is processing the event

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// The routes of the history of runs. Every dispatcher gives the same answers.
+// The routes that serve run history. Any dispatcher can be asked: they all return the same results.
 const (
 	ReachPath     = "/api/v1/history"        // returns one Reach
 	SummariesPath = "/api/v1/history/runs"   // returns one history.Summary per line
@@ -21,7 +21,7 @@ const (
 	ForgetPath    = "/api/v1/history/forget" // returns one Forgotten
 	// ForgottenPath notifies a process that a peer has erased a run, so that it hides the run's calls still in its memory.
 	ForgottenPath = "/api/v1/history/forgotten"
-	// WhyPath returns one Seen for an id, combining history, the store and recent calls.
+	// WhyPath reports what happened to an event id, as one Seen. It combines run history, stored events and recent calls.
 	WhyPath = "/api/v1/history/why"
 )
 
@@ -46,8 +46,8 @@ type Recorded struct {
 // RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries is the cursor (Choice.After) for the next page of the run's entries. The first response for a long run has only its
-	// start and end. Its cursor points back to the first entry, so paging yields the whole run in order.
+	// NextEntries is set if the run has more entries than fit in this response. Pass it as Choice.After to fetch a page of them. The first
+	// response for a long run leaves out the middle. Paging then restarts at the first entry, so discard the entries of that response.
 	NextEntries string `json:"nextEntries,omitempty"`
 	// Whole keeps the timeline from being shortened. A client sets it after reading all pages of entries.
 	Whole bool `json:"-"`
@@ -74,10 +74,10 @@ type Forgotten struct {
 	Remains []string `json:"remains"`
 }
 
-// DamagedFile is the text that warns users that a damaged history database may still contain erased runs.
+// DamagedFile is part of a warning to users: erasing a run does not remove it from the copy of a damaged history database.
 const DamagedFile = "the damaged database that was set aside: delete history.db.damaged"
 
-// MayForget returns why the runs with an id cannot be erased, or nil.
+// MayForget checks whether the given runs, which share an id, may be erased from history. The error tells the user why not.
 func MayForget(id string, runs []history.Summary, damaged bool) error {
 	refuse := func(status int, format string, v ...any) error {
 		return &Error{Status: status, Text: fmt.Sprintf(format, v...)}

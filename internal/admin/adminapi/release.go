@@ -5,7 +5,8 @@ import (
 	"net/http"
 )
 
-// ReleasePath unblocks events that need a newer version of their flow than this process has. They then run with this process's version.
+// ReleasePath is for events that are blocked because this process has not seen the flow version that they need. It lets them continue with
+// the version that the process has.
 const ReleasePath = "/api/v1/release"
 
 // ReleaseHandler serves ReleasePath. A nil guard admits every caller.

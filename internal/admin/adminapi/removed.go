@@ -93,8 +93,9 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	return err
 }
 
-// NextChannel derives, from names alone, the channel that gets a step's answers: the next one in a Sequence, or the branch after a
-// Parallel's filter. For other steps it returns "". Names do not show where a Sequence ends, so even its last step gets a next channel.
+// NextChannel returns the name of the channel that gets a step's answers. For a Sequence's step, that is the next step's channel. For a
+// Parallel's filter, it is the branch's channel. Otherwise it is "". NextChannel looks only at names, so for a Sequence's last step it
+// returns a channel that does not exist.
 func NextChannel(channel, subscription string) string {
 	name, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, subscription); {

@@ -35,19 +35,19 @@ type Run struct {
 	// Reason is why the run is waiting, one of RunReasons. Because describes its last failure.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
-	// StepRemoved is as in DeadLetter.
+	// StepRemoved is set if the run is a dead letter, and the step that failed is no longer in the flow.
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// NewerVersion is set if the run needs a newer version of its flow than the queried process has.
 	NewerVersion bool `json:"newerVersion,omitempty"`
 	// Since is when the wait began. Until is when it ends by itself, or nil if it has no known end.
 	Since time.Time  `json:"since"`
 	Until *time.Time `json:"until,omitempty"`
-	// For a run that waits in a join, these give the Join.Name, the Wait.ID, and the branches or event types still missing.
+	// These fields are set if the run waits in a join: the join's name, the Wait.ID, and the branches or event types still missing.
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	// Limit names the rate or concurrency limit that holds the run back. A Service's limit is named after its limit-by annotation, or else
-	// its address. Key is the run's key under a per-key limit.
+	// Limit names the rate or concurrency limit that the run waits for. For a Service, that is the value of its limit-by annotation, or
+	// else its address. If the limit applies per key, such as per customer, Key is this run's key.
 	Limit string `json:"limit,omitempty"`
 	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
@@ -71,7 +71,7 @@ type StoredEvent struct {
 // StoredRunType is the Type of a stored event whose data is the saved state of a workflow run. It equals flow.StoredRunType.
 const StoredRunType = "dev.sidestep.run"
 
-// Values of Run.Reason, beside Cancelled.
+// Values of Run.Reason, which says why a run is waiting. Cancelled is a valid value too.
 const (
 	ForTurn      = "turn" // queued, and not yet sent to its step
 	ForStep      = "step" // the step is processing the event
@@ -117,7 +117,7 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 	}
 }
 
-// OfRuns converts a choice of events into a choice of the runs with the same id and source.
+// OfRuns turns a query for events into a query for their runs. It keeps only the namespace, flow, channel, id and source.
 func (c Choice) OfRuns() Choice {
 	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: DefaultLimit}
 }

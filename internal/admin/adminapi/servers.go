@@ -53,10 +53,11 @@ func (s *Servers) Add(p Pod) {
 	own.Calls, own.Rate, own.LeftOut = own.Calls+p.Calls, own.Rate+p.Rate, cmp.Or(own.LeftOut, p.LeftOut)
 }
 
-// NoReadyPod is the reason why events wait at a step for which LacksPod is true.
+// NoReadyPod tells users why events are waiting when LacksPod is true.
 const NoReadyPod = "its Service has no ready pod"
 
-// LacksPod reports whether a step's servers include no pod that takes calls. It ignores a workflow's targets, which a run may not need.
+// LacksPod reports whether a step has no pod that can take calls. It ignores the services that a workflow calls, because a given run may
+// never call them.
 func LacksPod(all []Servers) bool {
 	return len(all) == 1 && all[0].Target+all[0].ByURL+all[0].Warning == "" && !slices.ContainsFunc(all[0].Pods, func(p Pod) bool { return p.LeftOut == "" })
 }

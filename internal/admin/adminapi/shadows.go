@@ -44,7 +44,7 @@ type Shadow struct {
 	Differences []Difference `json:"differences,omitempty"`
 }
 
-// Difference is a field in which the answers of a step and its shadow differ.
+// Difference is a field in which two answers differ: the step's, and that of a second service that gets the same events (Shadow).
 type Difference struct {
 	// At names the part that differs: "status", "type" or "data". If data was requested, it is a full path such as "data.price".
 	At     string `json:"at"`

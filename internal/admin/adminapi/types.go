@@ -54,12 +54,12 @@ type Step struct {
 	// Lag counts the unacked events, including the events in Waiting. Oldest is when the oldest was stored, or nil if there are none.
 	Lag    int64      `json:"lag"`
 	Oldest *time.Time `json:"oldest,omitempty"`
-	// Waiting counts the events stored in a side log until their next attempt.
+	// Waiting counts the events that were moved to a separate log to wait for their next attempt.
 	Waiting int64 `json:"waiting"`
 	// Later counts the events that request delayed delivery. They are not included in Lag.
 	Later int64 `json:"later,omitempty"`
 	// Unanswered counts the runs that wait for the step's asynchronous answer. Unjoined counts those that wait for other branches or
-	// events. Lag includes neither. Only the process that leads the step's join can see and report them.
+	// events. Lag includes neither. Both kinds wait in a join, so only the process that is that join's leader reports them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
 	// Limited counts the runs held back by a per-key rate or concurrency limit. They are not included in Lag, and only the leader process
@@ -75,14 +75,13 @@ type Step struct {
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// Passed and Arrived correct Lag for events that go straight from step to step, while they stay unacked in the first step's log.
-	// Passed events count in this step's Lag, but are already at a later step. Arrived events are here, but count in an earlier step's
-	// Lag. Both cover only the responding process.
+	// Passed and Arrived show where events really are. An event that goes straight from step A to step B stays unacked in A's log, so it
+	// still counts in A's Lag. It then also counts in A's Passed and in B's Arrived. Both cover only the responding process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
 	DeadLetters int64 `json:"deadLetters"`
-	// DeadOfRemoved is how many of the DeadLetters stored here failed at another step, which has since been removed.
+	// DeadOfRemoved is the part of DeadLetters that did not fail at this step, but at a step that has since been removed.
 	DeadOfRemoved int64 `json:"deadOfRemoved,omitempty"`
 	// Paused is set while events are stored but not delivered.
 	Paused bool `json:"paused"`
@@ -92,13 +91,13 @@ type Step struct {
 	Servers []Servers `json:"servers,omitempty"`
 	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
-	// Next is the following step's subscription. It is set only if putting both steps in one pod would let events pass directly between
-	// them.
+	// Next names the subscription of the following step, if the two steps are candidates for sharing a pod. It is empty if events could not
+	// pass directly between them even in one pod.
 	Next string `json:"next,omitempty"`
-	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
+	// Apart explains why the step cannot share a pod with other steps. It is empty if the dispatcher knows of no obstacle.
 	Apart string `json:"apart,omitempty"`
-	// StandIn is a warning that this step's colocated copy, a Knative Service made by "sidestep colocate", is not being used. It gives the
-	// reason and the fix.
+	// StandIn is a warning for the user. "sidestep colocate" can copy several steps into one Knative Service. If this step has such a copy
+	// but the copy is not being used, StandIn gives the reason and the fix.
 	StandIn string `json:"standIn,omitempty"`
 	// Proxies estimates how many proxies, of Knative Serving or a mesh, a call to the step passes through.
 	Proxies int `json:"proxies,omitempty"`
@@ -117,7 +116,7 @@ type Step struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Here counts the events that are at this step or waiting for it. Unlike Lag, it goes by where an event is, not by where it is stored.
+// Here counts the events that this step is working on or that wait for it, even if they are stored in an earlier step's log.
 func (s *Step) Here() int64 { return max(s.Attempts, s.Lag-s.Passed+s.Arrived) }
 
 // Limit caps the load on a step. All steps of the same Service share the limit.
@@ -143,8 +142,8 @@ type DeadLetter struct {
 	Task string `json:"task,omitempty"`
 	// Answered is set if the step succeeded but its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
-	// InJoin is set if the failed step is in a Parallel's branch, and the Parallel's join knows of the failure. If that join has finished,
-	// it will not accept the answer from a redrive.
+	// InJoin is set if the step failed in a Parallel's branch, and the Parallel's join was told of the failure. The join may have finished
+	// since. A redrive would then run the step, but the join would not accept its answer.
 	InJoin bool `json:"inJoin,omitempty"`
 	// Cursor is the position in the list. Pass it as Choice.After to get the following dead letters.
 	Cursor string `json:"cursor,omitempty"`
@@ -157,7 +156,7 @@ type DeadLetter struct {
 	Data        []byte            `json:"data,omitempty"`
 	// DataError is why the data could not be read.
 	DataError string `json:"dataError,omitempty"`
-	// State is set if Data is a workflow's stored run.
+	// State is set if the dead letter is a failed workflow run. Data then holds the run's saved state.
 	State *RunState `json:"state,omitempty"`
 }
 
@@ -176,8 +175,8 @@ const (
 	MaxWholeData = 8 << 20
 )
 
-// Causes returns the values of DeadLetter.Cause, which are also the "reason" labels of the dead letter metric. The set is small
-// so that users can filter by name.
+// Causes returns the values of DeadLetter.Cause: a few fixed categories that users can filter by. The dead letter metric uses them for its
+// "reason" label.
 func Causes() []string {
 	return []string{
 		"refused", "timeout", "answered-4xx", "answered-5xx", "too-large", "payload-lost", "step-removed", "not-joined",

@@ -121,8 +121,8 @@ type visit struct{ source, id, flow string }
 
 func (v visit) anywhere() visit { return visit{v.source, v.id, ""} }
 
-// visited returns a map key for the flow that owns a channel ("namespace/name"). A Trigger's channel does not name its Broker, so all
-// Brokers and Triggers of a namespace count as one flow.
+// visited returns a map key for the flow that owns a channel ("namespace/name"). All Brokers and Triggers of a namespace share one key,
+// because the name of a Trigger's channel does not reveal which Broker it belongs to.
 func visited(channel string) string {
 	switch flow, kind := sequence.OwnerOf(channel); kind {
 	case "":

@@ -78,13 +78,13 @@ func (a TaskActivity) Plus(b TaskActivity) TaskActivity {
 	return TaskActivity{a.Begun + b.Begun, a.Calls + b.Calls, a.Failed + b.Failed, a.Took + b.Took, a.Faults + b.Faults, a.UnderWay + b.UnderWay}
 }
 
-// StoredAtTask counts the runs that wait at a task, and its dead letters.
+// StoredAtTask counts the runs that wait at a workflow task, and the runs that failed there and became dead letters.
 type StoredAtTask struct {
 	Waiting     int64 `json:"waiting,omitempty"`
 	DeadLetters int64 `json:"deadLetters,omitempty"`
 }
 
-// AddActivity adds the activity of other processes to the tasks of workflows.
+// AddActivity merges reports from several processes. It adds the task counters in others to the matching workflows in the first list.
 func AddActivity(all, others []Workflow) {
 	for _, more := range others {
 		at := slices.IndexFunc(all, func(w Workflow) bool { return w.Subscription == more.Subscription })

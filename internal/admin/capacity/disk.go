@@ -10,7 +10,7 @@ import (
 const (
 	// streams is the number of JetStream streams that the logs are spread over. Streams sync to disk concurrently.
 	streams = 64
-	// How many times per second JetStream saves a busy consumer's position, without and with replication. Each save takes two syncs.
+	// How often per second JetStream saves a busy consumer's offset: on one server, and with replication. Each save takes two fsyncs.
 	positionsAlone, positionsCopied = 1, 10
 	// slowSync is the longest acceptable sync on a busy disk. Beyond it, the plan adds disks.
 	slowSync = 20 * time.Millisecond
@@ -33,7 +33,7 @@ type Disk struct {
 	Bytes int64   `json:"bytesPerSecond,omitempty"`
 }
 
-// DefaultDisk is a cloud's usual volume, such as gp3 on AWS.
+// DefaultDisk is a typical cloud volume, such as gp3 on AWS.
 var DefaultDisk = Disk{Sync: time.Millisecond, Syncs: 3000, Bytes: 125 << 20}
 
 // DiskUse is the predicted load on the disks.
@@ -48,8 +48,8 @@ type DiskUse struct {
 
 func (l *Load) syncs() bool { return l.Disk.Sync > 0 && l.Broker != Kafka }
 
-// diskUse returns the load on each of the given number of disks. An overloaded disk syncs more slowly, which batches more records per
-// sync. To model that, the loop lengthens the sync until the disk keeps up.
+// diskUse returns the load per disk when the writes are spread over the given number of disks. On an overloaded disk each fsync takes
+// longer, so it covers more records and fewer fsyncs are needed. The loop models this: it raises the fsync time until the disk keeps up.
 func (l *Load) diskUse(disks int) *DiskUse {
 	for sync := l.Disk.Sync; ; sync = min(sync+sync/16+1, l.slowestSync()) {
 		u := l.allDisks(sync)
@@ -65,8 +65,8 @@ func (l *Load) slowestSync() time.Duration { return max(l.Disk.Sync, slowSync) }
 // allDisks returns the combined load on all disks, given the duration of one sync.
 func (l *Load) allDisks(sync time.Duration) DiskUse {
 	records, logs := l.Events*float64(l.writes()), float64(l.Channels/l.Steps*l.writes())
-	// shared estimates the total fsyncs per second with group commit: records that arrive during one sync share the next. The records are
-	// spread evenly over the files, and each file can sync maxRate times a second.
+	// shared estimates the total fsyncs per second if the records are spread evenly over some files. Each file can be synced at most
+	// maxRate times a second. All records that arrive during one fsync are covered by the next (group commit).
 	shared := func(files, maxRate float64) float64 { return records / (1 + records/files/maxRate) }
 	maxRate, used := 1/sync.Seconds(), min(logs, streams)
 	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)
@@ -74,7 +74,7 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 		positions = positionsCopied
 	}
 	u := DiskUse{Syncs: shared(used, maxRate) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
-	// A write waits for one full sync. If a sync is already running, the write also waits for the rest of that one: half, on average.
+	// A write waits for its own fsync. If another fsync is running, it first waits for that to end: half an fsync on average.
 	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, maxRate)/used/maxRate/2))
 	switch {
 	case l.Size > inLog && l.Broker == Embedded: // large payloads are files on this disk; add two syncs each, for file and folder
@@ -83,7 +83,7 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 		u.Bytes = 0 // large events are written to the payload store instead
 	}
 	if copied {
-		// Add the cost of Raft: each consumer syncs a log of deliveries and acks, and each record is written twice.
+		// Replication adds Raft logs. Each consumer syncs one for its deliveries and acks, and each replica writes every record twice.
 		u.Syncs = (u.Syncs + 2*shared(logs, maxRate)) * float64(l.Copies)
 		u.Bytes *= 2 * float64(l.Copies)
 	}

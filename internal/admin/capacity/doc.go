@@ -5,8 +5,8 @@
 //	                                                       v
 //	                                Load ------------> Load.Plan --> Plan
 //
-// Its figures are in measured.go, which says where they were measured; disk.go calculates the syncs. A Plan
-// names the assumptions that were not measured.
+// The model uses the benchmark results in measured.go, which also says where they were measured. Disk load is calculated instead
+// (disk.go). Each Plan lists the assumptions that no measurement backs.
 package capacity
 
 //go:generate go run ../../../hack/capacity

@@ -18,7 +18,7 @@ const (
 	Kafka    = "kafka"
 )
 
-// The modes of a channel's shortCircuit.
+// Values of Load.Mode, which is the channel's shortCircuit setting: whether events go from step to step without being stored.
 const (
 	Always    = "Always"
 	Never     = "Never"
@@ -59,7 +59,7 @@ type Load struct {
 	Zones int `json:"zones"`
 	// Copies of each record on the brokers.
 	Copies int `json:"copies"`
-	// Disk of each broker. It does not apply to Kafka, which confirms without a sync.
+	// Disk describes each broker's disk. It is ignored for Kafka, which acknowledges writes without an fsync.
 	Disk Disk `json:"disk,omitzero"`
 }
 
@@ -238,8 +238,8 @@ func (l *Load) cost() (dispatcher, broker float64) {
 // measuredSteps is the number of steps in the longer of the two measured flows.
 const measuredSteps = 5
 
-// neighbours returns the two benchmarked event sizes to interpolate between, normally the nearest two. Events that need the payload store
-// get the smallest and the largest, because only the largest was benchmarked with that store.
+// neighbours returns the two benchmarked event sizes to interpolate between, normally the nearest two. Events above inLog go to the payload
+// store, and only the largest size was benchmarked that way. For them it returns the smallest and the largest size.
 func neighbours(size int64) (low, high int64) {
 	logged := slices.DeleteFunc(slices.Clone(sizes), func(s int64) bool { return s > inLog })
 	if size > inLog && len(logged) < len(sizes) {
@@ -278,8 +278,8 @@ func (l *Load) memory() int64 {
 	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + recentPayloads
 }
 
-// manyMore is how many times the benchmarked event rate a load may reach before the plan warns that it is unmeasured. Brokers batch more
-// at such rates, so fewer may be needed than planned.
+// A plan carries a warning if its event rate is over manyMore times the benchmarked rate. Brokers batch better at high rates, so the plan
+// may then ask for more brokers than needed.
 const manyMore = 10
 
 func (l *Load) unmeasured(dispatchers int) (all []string) {

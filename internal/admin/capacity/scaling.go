@@ -21,9 +21,9 @@ import (
 //
 //   - Demand is summed rather than averaged, so idle new dispatchers do not lower it. A dispatcher's first minute is ignored,
 //     because startup keeps it busy. A dispatcher that does not respond counts as fully busy.
-//   - A trial with more dispatchers succeeds if they deliver a quarter more events.
-//   - The simulated fleets (kafkabackend/fleetload_test.go) run this policy and the real leader handover on a sample of 16
-//     groups. Events, brokers, steps and the network are modelled.
+//   - If concurrency looks like the bottleneck, dispatchers are added as a trial. It succeeds if throughput rises by a quarter.
+//   - A simulation (kafkabackend/fleetload_test.go) tests this policy. It runs the real leader handover for 16 consumer groups,
+//     and models events, brokers, steps and the network.
 
 // Limits bounds the number of dispatchers.
 type Limits struct {
@@ -36,8 +36,8 @@ type Report struct {
 	Cores float64
 	// Events is how many events per second the dispatcher consumed from logs.
 	Events float64
-	// Places is how close the busiest step is to its concurrency limit, from 0 to 1. It ignores steps that more concurrent calls would
-	// only slow down.
+	// Places is the fraction of its concurrency limit that the busiest step uses, from 0 to 1. Steps that slow down under more concurrent
+	// calls are left out, because more dispatchers would not help them.
 	Places float64
 }
 
@@ -91,8 +91,8 @@ const (
 	downAfter = 5 * time.Minute
 	// downInterval is the minimum time between two scale-downs, because each departing dispatcher must hand over its work.
 	downInterval = time.Minute
-	// A step whose concurrency slots are this full (fullSlots) might handle more calls. To find out, the autoscaler tries multiplying the
-	// dispatchers by trialFactor.
+	// Each dispatcher limits its concurrent calls to a step. If the fraction fullSlots of that limit is in use, the limit may be the
+	// bottleneck. To find out, the autoscaler tries trialFactor times as many dispatchers.
 	fullSlots   = 0.95
 	trialFactor = 1.5
 	// Dispatchers that are added as a trial get trialDuration to prove useful. If they do not, the next trial waits for trialBackoff.
@@ -224,8 +224,8 @@ func (s *Sample) events() (all float64) {
 	return all
 }
 
-// judge decides whether the extra dispatchers of a trial have helped, and returns the updated trial. A zero result means that a new trial
-// may start.
+// judge checks whether the dispatchers that were added as a trial have raised throughput or cleared the backlog. It returns the trial's new
+// state. The zero value means that another trial may start.
 func (t trial) judge(s *Sample) trial {
 	switch {
 	case !t.failed.IsZero() && s.At.Sub(t.failed) >= trialBackoff:

@@ -50,7 +50,7 @@ type Entry struct {
 	// Channel and Subscription are "namespace/name". If Subscription is empty, all the channel's subscriptions get the event.
 	Channel      string `yaml:"channel"`
 	Subscription string `yaml:"subscription,omitempty"`
-	// Answered means that the captured event is the step's output, not its input. It goes straight to the step's reply destination.
+	// Answered means that the captured event is the step's output. A replay skips the step and sends the event to its reply destination.
 	Answered bool `yaml:"answered,omitempty"`
 
 	Unknown map[string]any `yaml:",inline"`

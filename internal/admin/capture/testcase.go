@@ -35,7 +35,7 @@ type caseBuilder struct {
 	err    error
 }
 
-// recordedCall is one call attempt, with its late answer if one arrived.
+// recordedCall is one call attempt. If the target responded with 202 and posted its real answer afterwards, late is that answer.
 type recordedCall struct {
 	*history.Step
 	late *history.Step
@@ -110,8 +110,8 @@ func (b *caseBuilder) readEntries() {
 	}
 }
 
-// forgetFailure handles a run that failed at the given task and was redriven. The redrive repeated the failed calls, so the test case
-// leaves them out.
+// forgetFailure drops the recorded calls that a redrive repeated, after the run had failed at the given task. The test then runs as if the
+// failure had never happened.
 func (b *caseBuilder) forgetFailure(failed string) {
 	b.doubt("the run was redriven: the case leaves out the failure before that")
 	if calls := b.calls[failed]; b.inParallelLoop(failed) { // drop only unsuccessful calls; finished iterations do not rerun
@@ -165,8 +165,8 @@ func (b *caseBuilder) readStep(step *history.Step) bool {
 	return true
 }
 
-// since returns the time from the run's start to t, rounded up. Call durations are rounded down, so rounding never makes a test's event
-// arrive before the run is ready for it.
+// since returns the time from the run's start to t, without any time spent as a dead letter. It rounds up, while call durations are rounded
+// down. Otherwise a test might send an event just before the run is ready for it.
 func (b *caseBuilder) since(t time.Time) testfile.Duration {
 	return rounded(t.Sub(b.Start) - b.dead + time.Millisecond)
 }
@@ -205,8 +205,8 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		answers = append(answers, a)
 	}
-	// The recorded run scheduled one more retry, but never made it. The test may make it, because its retry delays are shorter. Mock that
-	// call as a timeout.
+	// The last recorded call scheduled a retry that never happened. Retry delays are shorter in a test, so there it may happen. Add a mock
+	// answer for it: a timeout.
 	if n := len(calls); n > 0 && calls[n-1].Pause > 0 {
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
 	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // do not check the calls if any was cancelled, as the test may never start that call
@@ -217,7 +217,7 @@ func (b *caseBuilder) addAnswers(task string) {
 	}
 }
 
-// requestOf returns the parts of a recorded request that a test would reproduce exactly.
+// requestOf returns what a test should expect of a recorded request. It omits what may differ in a test, such as timestamps.
 func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	isPlain := slices.ContainsFunc(b.run.Tasks, func(t adminapi.Task) bool { return t.Path == c.Task && t.Calls == "http" })
 	if u, err := url.Parse(c.Target); err == nil && isPlain && !strings.Contains(u.Path, "***") && !Hidden(u.Path) {
@@ -231,8 +231,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes removes the timestamps that the run probably read from the clock, because they would differ in a test. Any time between the
-// run's start and end counts. Only object fields can be removed, so it returns true if data is such a time, or an array with one.
+// dropTimes deletes the object fields that hold a time between the run's start and end. Such values probably came from the clock, and would
+// differ in a test. If data itself is such a time, or an array with one, there is no field to delete, and dropTimes returns true.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
@@ -254,8 +254,8 @@ func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {
 	end := cmp.Or(c.late, c.Step)
 	a := testfile.Answer{After: rounded(end.At.Add(end.Took).Sub(c.At))}
 	switch e := end.Error; {
-	// The called flow never answered, so let it hang in the test too. A quick 202 does not count: that call only started the flow, and
-	// expected no answer.
+	// The called flow never answered, so let it hang in the test too. A 202 within a second is different: it means that the call only
+	// started the flow and did not wait for an answer.
 	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second:
 		a.After = testfile.Duration(workflow.MaxLife)
 	case e != nil:

@@ -21,7 +21,7 @@ const (
 	// shortestSecret is the minimum length of a value to mask. Shorter ones are mostly words like "ok", which workflows branch on
 	// and which occur inside other strings.
 	shortestSecret = 8
-	// shortestCode is the minimum length for masking a value that contains a digit. Shorter values are mostly counts, such as max_tokens.
+	// shortestCode replaces shortestSecret for values that contain a digit. Still shorter values are mostly counts, such as max_tokens.
 	shortestCode = 6
 )
 
@@ -66,8 +66,8 @@ func newTestSecrets(test *yaml.Node) *testSecrets {
 	return s
 }
 
-// eachPart walks a test's YAML. It passes each field that holds run data (dataFields) to visit as a whole, and every other scalar value
-// singly.
+// eachPart walks a test's YAML. For a field that holds run data (dataFields), it calls visit once with the whole subtree. Elsewhere it
+// calls visit for each scalar value.
 func eachPart(n *yaml.Node, field string, visit func(n *yaml.Node, isData bool)) {
 	if isData := slices.Contains(dataFields, field); isData || n.Kind == yaml.ScalarNode {
 		visit(n, isData)
@@ -165,8 +165,8 @@ func (s *testSecrets) add(secret string) {
 	}
 }
 
-// addURL registers a masked replacement for a URL, and returns false if value is no URL. The host stays unmasked, so that it is still one
-// that the workflow may call.
+// addURL records how to mask value if it is a URL, and reports whether it is one. The host is not masked, because the workflow would not be
+// allowed to call a different host.
 func (s *testSecrets) addURL(value string) bool {
 	if !strings.HasPrefix(value, "http://") && !strings.HasPrefix(value, "https://") {
 		return false
@@ -206,8 +206,8 @@ func (s *testSecrets) isUnrelated(name, value string) bool {
 	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
-// key masks a field name that is itself a secret. Plain words are never masked: if the password were "password", its field would be
-// renamed too.
+// key masks a field name if the name itself is a known secret. It leaves names without a digit alone. Otherwise, if someone's password were
+// "password", every field of that name would be renamed.
 func (s *testSecrets) key(name string) string {
 	if !isDistinct(name) || !strings.ContainsAny(name, "0123456789") {
 		return name

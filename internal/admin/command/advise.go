@@ -20,8 +20,8 @@ const (
 	worthBytes = 100 << 20
 )
 
-// The estimated time that one proxy adds to a call, which dispatchers cannot measure. The figures come from the comparison of five Knative
-// Services with one in docs/performance.md.
+// Dispatchers cannot measure how much time a proxy adds to a call, so these are estimates. They come from the benchmark in
+// docs/performance.md that runs five steps as five Knative Services, and then as one.
 const (
 	proxyPerCall = 700 * time.Microsecond
 	proxyPerMiB  = 2500 * time.Microsecond
@@ -38,8 +38,7 @@ type advice struct {
 	// Proxies is the estimated time saved by bypassing proxies. Cold is the additional time saved if the steps have scaled to zero.
 	Proxies time.Duration `json:"proxiesNs"`
 	Cold    time.Duration `json:"coldStartsNs"`
-	// Copied is the extra bytes per event that would be copied into the shared pod. At present the first step gets only a URL for this
-	// data.
+	// Copied is a cost of sharing a pod, in bytes per event. Data that the first step now gets as a URL would be copied into the pod.
 	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
@@ -189,15 +188,15 @@ func (l *link) add(from, to *adminapi.Hop) {
 	}
 }
 
-// inProxies estimates the time that a call to l.to spends in proxies. The estimate must fit within the call's measured duration, so each
-// proxy is assumed to take no longer than the step itself.
+// inProxies estimates the time that a call to the second step spends in proxies. A fixed time per proxy could add up to more than the call
+// took. So the median call time is split evenly among the proxies and the step, and no proxy is charged more than its share.
 func (l *link) inProxies() time.Duration {
 	n, mib := time.Duration(l.to.Proxies), float64(l.bytes)/float64(2*len(l.took))/(1<<20)
 	return n * min(proxyPerCall+time.Duration(mib*float64(proxyPerMiB)), l.took[len(l.took)/2]/(n+1))
 }
 
-// coldStartsSaved returns the median cold start time that a shared pod would save per event. The longest cold start is not saved,
-// because the shared pod has to start too.
+// coldStartsSaved estimates the cold start time that an event would save if the steps shared a pod. That pod still has to start once, so an
+// event saves all its cold starts but the longest. The result is the median over the events that had a cold start.
 func coldStartsSaved(steps []*flowStep, events []adminapi.Event) time.Duration {
 	var saved []time.Duration
 	for _, e := range events {

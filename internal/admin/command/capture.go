@@ -89,11 +89,11 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 	waits := false
 	if letter == nil {
 		letter, err = a.waitingEvent(ctx, f, choice)
-		// If the search of stored events failed, the "not found" error must say that the event may still be waiting.
+		// A failed search is not fatal. With Searched false, the "not found" error below warns that the event may still be waiting.
 		waits, seen.Searched = letter != nil, err == nil
 	}
-	// A stored workflow run must become a test, never a raw event. Its raw data includes the workflow's definition, which may contain
-	// passwords.
+	// If the event is the saved state of a workflow run, capture it only as a test case. Its raw data includes the workflow's definition,
+	// which may contain passwords.
 	onlyAsTest := o.flow+o.workflow != "" || letter != nil && letter.Type == adminapi.StoredRunType
 	if o.step+o.data != "" || o.noData {
 		if onlyAsTest {
@@ -109,8 +109,8 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && event == nil {
-		// We searched the history only for workflow runs, so the id may still be in it. Clear Reach, so that the error does not claim
-		// otherwise.
+		// The "not found" error must not claim that history lacks this id, because we searched history only for workflow runs. An empty
+		// Reach keeps that claim out of the message.
 		seen.Reach = new(adminapi.Reach)
 		return a.unknown(ctx, f, id, &seen)
 	}
@@ -175,7 +175,8 @@ func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice
 	r, e := &runs[0], runs[0].Event
 	l := &adminapi.DeadLetter{Attributes: e.Attributes, ContentType: e.ContentType, Bytes: e.Bytes, Data: e.Data, DataError: e.DataError}
 	l.Channel, l.Subscription, l.ID, l.Source, l.Type = r.Channel, r.Subscription, e.ID, e.Source, e.Type
-	// A Parallel's join holds the answers of its branches, so there the step has already run. A Trigger's join holds inputs.
+	// An event that waits in a Parallel's join is a step's output. In a Trigger's join, which is named like its subscription, the event is
+	// still the step's input.
 	l.Answered = r.Reason == adminapi.ForParts && !strings.HasSuffix(r.Subscription, "/"+r.Join)
 	return l, nil
 }

@@ -39,8 +39,8 @@ func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice,
 	return run, nil
 }
 
-// isOfRun reports whether to capture the workflow run rather than the plain event with the same id. The run is preferred if history has
-// its data, but not over a dead letter from outside a workflow. Both letter and event may be nil.
+// isOfRun decides what to capture when an id matches both a workflow run and an event. It returns true for the run. The run normally wins
+// if history has its data. But a dead letter from outside a workflow always wins. Both letter and event may be nil.
 func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, event *adminapi.Event) bool {
 	if letter != nil {
 		return run.HasData && (letter.Channel == run.Namespace+"/"+run.Flow || letter.Type == language.InputType)

@@ -136,7 +136,8 @@ func letterStep(l *adminapi.DeadLetter) string {
 	return cmp.Or(terminal.Text(l.Step), timeline.Place(l.Destination))
 }
 
-// failedAt is like letterStep, but names a Parallel's join instead of the first branch, which only stores the join's dead letters.
+// failedAt returns the name of the place where a dead letter failed. A Parallel's join stores its dead letters under the first branch, so
+// letterStep alone would blame that branch.
 func failedAt(l *adminapi.DeadLetter) string {
 	if l.Answered && l.Cause == "not-joined" {
 		return "the join"
@@ -425,7 +426,7 @@ func runToEnd(ctx context.Context, f *Fleet, c adminapi.Choice, do operation, re
 				return all, ended, nil
 			}
 		}
-		// Exclude the events that have become dead letters again since the operation began.
+		// A redriven event may have failed again by now. Skip the dead letters created since we began, so that it is not sent twice.
 		c.OlderThan = max(c.OlderThan, time.Since(began))
 	}
 	return all, ended, adminapi.ErrBroken

@@ -98,7 +98,7 @@ func unreached(err error) bool {
 	return errors.As(err, &call)
 }
 
-// choice returns a choice in the fleet's namespace.
+// choice returns a filter that selects everything in f.Namespace.
 func (f *Fleet) choice() adminapi.Choice { return adminapi.Choice{Namespace: f.Namespace} }
 
 // short returns a full name without its namespace, if that is the fleet's namespace.

@@ -74,7 +74,7 @@ func differences(step, shadow *Answer) []difference {
 	return append(found, inData(a, b)...)
 }
 
-// kind describes an answer: "an event", or else the reason why it has none.
+// kind says, for a report, whether the answer is an event, has no event, or is unusable.
 func (a *Answer) kind() string {
 	switch {
 	case a.Event != nil:

@@ -27,7 +27,7 @@ type Counts struct {
 	Same, Different int64
 	// Failed counts the events that the shadow did not answer.
 	Failed int64
-	// Skipped counts the events that were not sent to the shadow for lack of capacity.
+	// Skipped counts the events that were not copied to the shadow service, because there was no capacity for the extra call.
 	Skipped int64
 }
 
@@ -37,7 +37,7 @@ type Difference struct {
 	// Events counts the events whose answers differ at this path. The fields below describe the most recent one.
 	Events     int64
 	ID, Source string
-	// Step and Shadow are the two differing values, or "" if the viewer may not see them.
+	// Step and Shadow are the values in the step's answer and in the shadow's. They are "" if the viewer may not see them.
 	Step, Shadow string
 
 	privacy privacy

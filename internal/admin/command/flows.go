@@ -187,8 +187,8 @@ func backendOf(steps []flowStep) string {
 	return terminal.Text(", backend " + steps[0].Backend)
 }
 
-// onlyHandsOut reports whether s is the internal fan-out step of a Parallel or Broker, with nothing to report. The table of flows hides
-// such steps.
+// onlyHandsOut reports whether the table of flows should hide s. A Parallel or Broker has an internal step that only fans events out. That
+// step is hidden unless it is paused, or has waiting events or dead letters.
 func onlyHandsOut(s *adminapi.Step) bool {
 	front := (s.Kind == sequence.ParallelKind || s.Kind == sequence.BrokerKind) && sequence.IsEntrance(s.Channel)
 	return front && s.Destination == "" && !s.Paused && s.Here()+s.Later+s.DeadLetters == 0

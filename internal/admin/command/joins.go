@@ -19,7 +19,7 @@ import (
 // listedWaits is the default for --limit: how many waiting keys are listed per join.
 const listedWaits = 10
 
-// notLed tells the user why a join's waiting events cannot be listed. Only the dispatcher that leads the join can list them.
+// notLed tells the user why a join's waiting events cannot be listed. One dispatcher runs each join, and only it can list them.
 const notLed = "its step is paused, or another dispatcher leads it"
 
 func (a *app) joinsCommand() *cobra.Command {
@@ -167,8 +167,8 @@ func (a *app) endWaits(ctx context.Context, f *Fleet, c adminapi.WaitChoice, dro
 	return ended, err
 }
 
-// whyInJoins prints the joins in which id is waiting, and reports whether it found any. The id may be an event's id, or the attribute
-// value that a Trigger joins on. Set searched if it is known to be no stored event's id.
+// whyInJoins prints the joins in which id is waiting, and reports whether it found any. A join groups events by their id or by another
+// attribute, so id may be either value. Set searched if the stored events were already searched for id: joins by id are then skipped.
 func (a *app) whyInJoins(ctx context.Context, f *Fleet, id string, searched bool) (bool, error) {
 	choice := adminapi.WaitChoice{Choice: f.choice()}
 	choice.Limit = 1

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// patch returns the change that puts the advised steps into one pod.
+// patch returns the configuration change that moves the steps of a recommendation into one pod.
 func (a *app) patch(ctx context.Context, f *Fleet, one *advice) (string, error) {
 	if f.Together == nil {
 		return localPod(one)
@@ -33,10 +33,10 @@ func (a *app) patch(ctx context.Context, f *Fleet, one *advice) (string, error) 
 	return f.Together(ctx, services)
 }
 
-// sidecarAddress is the suggested listen address for the sidecar of a LocalPod.
+// sidecarAddress is the sidecar's listen address in the LocalPod manifests that we print.
 const sidecarAddress = "127.0.0.1:9300"
 
-// localPod returns instructions and a LocalPod manifest that put local steps behind one sidecar.
+// localPod returns a LocalPod manifest, with setup instructions. A LocalPod lets processes on one machine share a sidecar, as in a pod.
 func localPod(one *advice) (string, error) {
 	namespace, name, _ := strings.Cut(one.Flow, "/")
 	var steps strings.Builder
@@ -63,8 +63,8 @@ func isHere(u *url.URL) bool {
 	return u.Port() != "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 }
 
-// colocateHere implements Fleet.Colocate for steps that run as local processes. The steps keep their ports, and any step without a Service
-// gets one.
+// colocateHere implements Fleet.Colocate outside Kubernetes. It generates a LocalPod manifest, which puts local processes behind one
+// sidecar without changing their ports. It also generates a Service for each step that has none.
 func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	objects, err := one(f, func(d Dispatcher) ([]map[string]any, error) { return d.Objects(ctx) })
 	if err != nil {
@@ -112,8 +112,8 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	return nil
 }
 
-// localPodText returns a LocalPod manifest, with a comment on how to start its sidecar. The allow argument is pasted after --allow, and
-// may include more flags.
+// localPodText returns a LocalPod manifest, headed by the command line that starts its sidecar. The allow argument lists the ports for the
+// sidecar's --allow flag, and may end with further flags.
 func localPodText(namespace, name, allow, steps string) string {
 	return fmt.Sprintf(`# Run this beside the steps:
 #   sidecar --listen %s --allow %s --trust-keys slip.pem.pub --await-keys

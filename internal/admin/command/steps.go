@@ -34,7 +34,7 @@ func stepName(s *adminapi.Step) string {
 	return ""
 }
 
-// steps asks all dispatchers for the steps chosen, and joins their answers.
+// steps asks all dispatchers for the steps that match a filter, and merges their answers.
 func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]adminapi.Step, error) {
 	answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Step, error) {
 		return d.Flows(ctx, choice)
@@ -82,7 +82,7 @@ func earlier(a, b *time.Time) *time.Time {
 	return a
 }
 
-// connectTo connects to the dispatchers, and returns the choice for the arguments [FLOW [STEP]].
+// connectTo connects to the dispatchers, and turns the command-line arguments [FLOW [STEP]] into a filter for the admin API.
 func (a *app) connectTo(c *cobra.Command, args []string) (*Fleet, adminapi.Choice, error) {
 	f, err := a.connect(c)
 	if err != nil {
@@ -93,7 +93,7 @@ func (a *app) connectTo(c *cobra.Command, args []string) (*Fleet, adminapi.Choic
 	return f, choice, err
 }
 
-// chosen looks up the arguments [FLOW [STEP]] and sets the matching flow, channel and subscription in the given Choice.
+// chosen narrows an admin API filter to the flow and step that the command-line arguments [FLOW [STEP]] name.
 func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *adminapi.Choice) error {
 	if len(args) == 0 {
 		return nil

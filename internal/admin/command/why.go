@@ -102,7 +102,7 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 	return a.unknown(ctx, f, id, &seen)
 }
 
-// printRepeats prints how often an event was posted again as a duplicate. Set "alone" if the original event is no longer known.
+// printRepeats prints how often an event was posted again. Set "alone" if only the duplicates are still known, and not the original.
 func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
 	if a.asJSON() {
 		for _, e := range repeats {

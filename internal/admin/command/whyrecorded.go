@@ -39,7 +39,7 @@ func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all 
 	return seen, nil
 }
 
-// readWhole fetches the history entries that were omitted from the middle of a long run. c must be the choice that found the run.
+// readWhole fetches all history entries of a long run, which a normal query returns without its middle. c must be that query's filter.
 func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adminapi.RecordedRun, data bool) error {
 	if run.Whole = true; run.NextEntries != "" {
 		run.Entries, run.Omitted = nil, 0
@@ -64,8 +64,8 @@ type whyLine struct {
 	Hops []adminapi.Hop    `json:"hops,omitempty"`
 }
 
-// withRun makes one output line for each place where the event is now. If e was found in run history, the first line also gets the
-// recorded run and its hops.
+// withRun builds the output of "why -o json": one line for each place where the event is now. If e was found in run history, the first line
+// also has the recorded run and its delivery attempts.
 func withRun(positions []adminapi.Now, e *adminapi.Event) []whyLine {
 	all := make([]whyLine, len(positions))
 	for i := range all {

@@ -81,13 +81,13 @@ func (a *app) readWhole(file string) (string, error) {
 // documentStart matches the YAML document separator "---". No parser is needed, as YAML forbids such a line inside a scalar.
 var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 
-// escape matches JSON escapes that the YAML parser may reject. We parse a copy with these blanked out, which is safe because only names
-// are read from it.
+// escape matches JSON escape sequences, which the YAML parser may reject. wrap replaces them with "x" before parsing. That is safe: it
+// parses a document only to read names, and prints the original text.
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
 // wrap copies a file's YAML documents to out, and wraps each workflow in a SidestepWorkflow. The workflow's text stays verbatim, so that
-// line numbers in status conditions match the source. Each variable in env that the workflow declares goes into spec.env, and is deleted
-// from unused.
+// line numbers in status conditions match the source. If a workflow declares a variable that env has a value for, wrap writes the value to
+// spec.env and deletes the variable from the "unused" map.
 func wrap(out io.Writer, file, namespace string, env, unused map[string]string) error {
 	workflows := 0
 	for i, text := range documentStart.Split(file, -1) {

@@ -101,8 +101,8 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 	})
 }
 
-// enter reports whether the request may proceed, which takes a cookie with p.Key. If it returns false, it has already responded. A request
-// with the key in its URL is a login, and gets the cookie. Any other is refused.
+// enter reports whether the request has a cookie with p.Key. A browser gets that cookie by opening a URL that contains the key. If enter
+// returns false, it has already responded, either with the cookie or with a refusal.
 func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
 	_, port, _ := net.SplitHostPort(r.Host)
 	name := "sidestep-" + port // put the port in the cookie's name, because all ports of a host share cookies

@@ -12,8 +12,8 @@ type Budget struct {
 	mu    sync.Mutex
 	total int64
 	used  int64
-	// Waiters are served round-robin, and turns lists the non-empty queues in that order. Each namespace has a queue for Acquire in the
-	// queues map, and another for uploads in the uploads map.
+	// turns lists the queues that have waiters, in round-robin order. Each namespace has two queues: callers of Acquire wait in the
+	// "queues" map, and uploads wait in the "uploads" map.
 	turns  []*queue
 	queues map[string]*queue
 	// nextWaits is set while the first waiter is blocked for lack of memory. New requests must not overtake it.
@@ -33,8 +33,8 @@ type queue struct {
 	namespace string
 	waiters   []*waiter
 	inTurn    bool // the queue is in Budget.turns
-	// deficit is how many bytes the namespace may still take in this round (deficit round robin; Shreedhar and Varghese, 1995).
-	// Sharing by bytes rather than by count keeps small events from waiting behind another namespace's large ones.
+	// deficit is how many bytes the namespace may still take in this round (deficit round robin; Shreedhar and Varghese, 1995). A turn is
+	// measured in bytes, not in requests, so that a namespace with large events cannot slow down one with small events.
 	deficit int64
 }
 
@@ -188,8 +188,8 @@ func (b *Budget) Release(n int64) {
 	b.grant()
 }
 
-// grant gives free bytes to the waiters, taking the namespaces in turn. It stops at the first request that does not fit, so that
-// small requests cannot starve a large one. An upload whose namespace has used up its share is skipped, and blocks nobody.
+// grant gives free bytes to the waiters, taking the namespaces in turn. It stops at the first request that does not fit, so that small
+// requests cannot starve a large one. But if an upload would exceed its namespace's limit, grant skips it and serves the other queues.
 func (b *Budget) grant() {
 	b.grantGrowers()
 	b.nextWaits = false

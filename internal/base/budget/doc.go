@@ -7,9 +7,9 @@
 //	    namespace a: w1 w2 w3   \   granted in turn, one namespace
 //	    namespace b: w4         /   after the other, in order within each
 //
-// Package ingress acquires budget before it reads a client's request. The engine does so before it takes a record from a log. A
-// step's answer is already in memory, so it is added with Force. The results of parallel branches are added with Grow, because
-// the task that joins them already holds budget. Workflow runs have separate shares; see channel/internal/engine.
+// Package ingress reserves memory before it reads a client's request, and the engine before it takes a record from a log. A step's
+// answer is already in memory, so Force counts it without waiting. A task that collects the results of parallel branches already holds
+// memory, so it asks for more with Grow. Workflow runs have separate memory limits; see channel/internal/engine.
 //
 // A request body that is still arriving is accounted for as an Upload, which has stricter limits.
 //

@@ -11,9 +11,9 @@ type grower struct {
 	granted chan struct{}
 }
 
-// Grow waits for n more bytes, for a caller that already has held bytes. Using Acquire for that could deadlock, with each caller waiting
-// for the others' bytes. To avoid this, Grow ignores the bytes of callers that wait in Grow, and so may exceed the budget. If ctx ends
-// first, Grow takes nothing and returns the context's error.
+// Grow waits for n more bytes. It is for a caller that already holds some bytes, and passes their number as "held". Acquire could deadlock
+// here: such callers might fill the budget, and then all wait for more. Grow avoids this by not counting the bytes that its waiting callers
+// hold, so it may exceed the budget. If ctx ends first, Grow takes nothing and returns the context's error.
 func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	b.mu.Lock()
 	if len(b.growers) == 0 && b.used-held <= b.total {

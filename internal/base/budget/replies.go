@@ -23,8 +23,8 @@ func (r *Replies) Take(n int64) bool {
 // Most returns the size of the largest reply that Take allows.
 func (r *Replies) Most() int64 { return r.Budget.Total() / replyShare }
 
-// Lend reserves memory for a streaming buffer, and returns its size: min(n, Most()), or 0 if memory is short. Any goroutine may call
-// giveBack to release the memory.
+// Lend reserves up to n bytes for a streaming buffer, but never more than Most. It returns the size reserved, or 0 if memory is short. Any
+// goroutine may call giveBack to release the memory.
 func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	b, size := r.Budget, min(n, r.Most())
 	if !b.TrySpare(size) {
@@ -33,14 +33,14 @@ func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	return size, func() { b.Release(size) }
 }
 
-// Adopt takes over the bytes that another Replies has reserved for the reply now being read.
+// Adopt moves the memory reservation for an incoming reply from another Replies to r.
 func (r *Replies) Adopt(other *Replies) {
 	r.coming += other.coming
 	other.coming = 0
 }
 
-// Came records that a reply of n bytes has been read, and corrects Take's reservation to n. A chain keeps only its two latest replies in
-// memory, so the bytes of the third latest are released.
+// Came records that a reply has been read in full, and adjusts its reservation to the actual size of n bytes. Only this reply and the
+// previous one stay in memory, so Came also releases the bytes of the reply before those two.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)

@@ -9,8 +9,8 @@ import (
 // Upload is the part of a Budget that a request holds while its body is received and stored. A network failure can leave
 // thousands of uploads half-finished, so two extra rules apply:
 //
-//   - The uploads of one namespace together take at most three times as many bytes as they leave free, so that memory remains for
-//     other namespaces. A single upload may take all free memory.
+//   - The uploads of one namespace may together take three quarters of the memory that others are not using. The rest stays free
+//     for other namespaces. If a namespace has only one upload, that upload may take all free memory.
 //   - If others are waiting for memory, an upload whose client has been silent for Patience is evicted with Holder.GiveWay.
 //
 // Call Begin first and End last. The Upload must not be copied in between.
@@ -29,7 +29,7 @@ type Upload struct {
 	prev, next  *Upload
 }
 
-// Holder reads the data of an Upload.
+// Holder is the code that reads an Upload's request body. The Budget interrupts it to evict a stalled upload.
 type Holder interface {
 	// GiveWay immediately interrupts the read from the client. It may be called from any goroutine, and must not call the Budget.
 	GiveWay()
@@ -37,8 +37,8 @@ type Holder interface {
 
 const gaveWay = -1
 
-// share keeps one namespace's uploads from taking the whole budget: they may hold at most share times the bytes left free. That gives the
-// first namespace three quarters, and each further one three quarters of the rest.
+// share limits the uploads of one namespace, so that they cannot take the whole budget. For every 3 bytes that they hold, 1 byte must stay
+// free. So one namespace can take three quarters of the budget, a second three quarters of the rest, and so on.
 const share = 3
 
 // stallPollInterval is how often a waiter checks for stalled uploads.
@@ -54,8 +54,8 @@ type uploads struct {
 	nextCheck int64
 }
 
-// Begin registers u in a namespace and tries to take n bytes. The given time is when the client last sent data. If Begin returns
-// false, the caller can wait for the bytes with WaitForRoom.
+// Begin starts an upload in a namespace, and tries to take n bytes. The client's silence is measured from "now". If Begin returns false,
+// the caller can wait for the bytes with WaitForRoom.
 func (u *Upload) Begin(b *Budget, namespace string, now time.Time, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,7 +99,8 @@ func (u *Upload) WaitForRoom(ctx context.Context, n int64) error {
 	return err
 }
 
-// beyondShare reports whether n more bytes would exceed the share of u's namespace. A namespace's only upload may take all free memory.
+// beyondShare reports whether n more bytes would put u's namespace over its limit for uploads (see share). The limit applies only while
+// other uploads of the namespace hold memory too.
 func (u *Upload) beyondShare(n int64) bool {
 	b := u.budget
 	return u.of.held > u.held && u.of.held+n > share*(b.total-b.used-n)
@@ -189,8 +190,8 @@ func (b *Budget) forget() {
 // minPruneAt is the number of namespaces below which idle ones are never removed.
 const minPruneAt = 64
 
-// makeRoom evicts stalled uploads to free memory for w. A namespace that is over its share can evict only its own uploads. Any other
-// waiter evicts from the namespace that uses the most memory.
+// makeRoom evicts stalled uploads to free memory for w. It normally evicts from the namespace whose uploads use the most memory. But if w
+// is blocked by its own namespace's limit for uploads, it evicts from that namespace.
 func (b *Budget) makeRoom(w *waiter) {
 	if w.done {
 		return

@@ -2,9 +2,10 @@ package budget
 
 import "sync"
 
-// This file shares a limited resource among namespaces, without ever revoking a grant. Below the limit, every request is admitted. A
-// reserve of another 50% keeps one greedy namespace from locking out the rest: a namespace may draw on it while it holds less than the
-// reserve has left. So if one namespace takes the whole limit, a second still gets a quarter of the limit, a third an eighth, and so on.
+// This file shares a limited resource among namespaces, and never takes back what it has granted. While total usage is below the limit,
+// every request is admitted. One namespace could thus take everything, so there is an extra reserve of half the limit. A namespace may use
+// the reserve while its own usage is less than what remains of the reserve. For example, if the limit is 100 and one namespace takes it
+// all, a second can still get 25, a third about 12, and so on.
 
 // Usage tracks how much of a resource each namespace holds. The zero value is empty. It is safe for concurrent use.
 type Usage struct {
@@ -80,7 +81,7 @@ func (u *Usage) admits(namespace string, limit int64) bool {
 	}
 	free := limit + limit/2
 	for _, n := range u.byNamespace {
-		// Ignore what a namespace uses above the limit. Counting it would let one namespace use up the reserve meant for the others.
+		// A single namespace may be over the limit. Do not count its excess, or it could use up the reserve meant for the others.
 		free -= min(n, limit)
 	}
 	return u.byNamespace[namespace] < free

@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	// ErrOverflow means that the spool or the disk filled up during Fill. One reader, but only one, can still get all the data: at the end
-	// of the file it continues with Fill's source.
+	// ErrOverflow means that the spool or the disk filled up during Fill, so the file has only the start of the data. A single reader can
+	// still get everything: when it reaches the end of the file, it reads the rest straight from the io.Reader that was passed to Fill.
 	ErrOverflow = errors.New("the spool is full")
 	// ErrUnreadable means that the file was released or the disk failed.
 	ErrUnreadable = errors.New("cannot read the spool")

@@ -54,8 +54,8 @@ func (s *Spool) Used() int64 { return s.used.Load() }
 // Misses returns how often spooling failed for lack of space or because of a disk error.
 func (s *Spool) Misses() uint64 { return s.misses.Load() }
 
-// Create returns a new file with length bytes reserved (negative if unknown), or nil if there is no space. The share argument leaves room
-// for others: with 2, the file stops growing once the spool is half full. The caller must release the file.
+// Create returns a new file, or nil if there is no space. It reserves length bytes; pass a negative length if the size is unknown. The file
+// may grow only until the spool is 1/share full, which leaves space for other files. The caller must release the file.
 func (s *Spool) Create(length, share int64) *SpoolFile {
 	if s.capacity.Load() == 0 {
 		return nil

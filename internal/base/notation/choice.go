@@ -19,7 +19,7 @@ const (
 	ChoiceRule = "up to 64 letters, digits, spaces, and - _ ."
 )
 
-// IsChoice reports whether text is a valid choice. The empty string is valid.
+// IsChoice reports whether text is valid as an option that a person can pick, such as "approve". The empty string is valid.
 func IsChoice(text string) bool {
 	return utf8.RuneCountInString(text) <= maxChoiceLength && !strings.ContainsFunc(text, func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsMark(r) && !unicode.IsDigit(r) && !strings.ContainsRune(" -_.", r)

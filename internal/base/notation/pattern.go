@@ -19,7 +19,7 @@ const (
 
 // Pattern is a compiled pattern. It is safe for concurrent use.
 type Pattern struct {
-	// Size estimates the cost of matching, in regexp instructions per input byte.
+	// Size estimates the number of instructions in the compiled regexp. A match may run that many for each byte of input.
 	Size int
 
 	text string

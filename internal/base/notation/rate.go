@@ -36,7 +36,8 @@ func ParseRate(s string) (float64, error) {
 	return 0, fmt.Errorf("%w; got %q", errRate, s)
 }
 
-// LimitKey converts text to a key that can be stored and displayed. Long or non-UTF-8 text is replaced by a prefix and a hash.
+// LimitKey makes the key of a per-key limit, such as a customer ID, safe to store and display. Long or non-UTF-8 text is replaced by its
+// beginning and a hash.
 func LimitKey(text string) string {
 	const limit, kept = 80, 60
 	if len(text) <= limit && utf8.ValidString(text) {

@@ -22,7 +22,8 @@ func Nearest(word string, known iter.Seq[string]) (best string) {
 	return best
 }
 
-// fewEdits is like EditDistance, but exact only up to the given limit. It must take linear time, as untrusted words may be long.
+// fewEdits returns the edit distance between a and b if it is within the limit, and otherwise some number above the limit. Unlike
+// EditDistance it takes linear time, which matters because untrusted words may be long.
 func fewEdits(a, b string, limit int) int {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]

@@ -26,8 +26,8 @@ const noLog = "-/-"
 type outage struct {
 	since time.Time // when the first unanswered probe began
 	err   error
-	// down is set once probes have failed for downAfter. It is stored by a probe, not computed from the clock, so that Watch sees every
-	// change.
+	// down is set once probes have failed for downAfter. If it were computed from the clock instead, it could change between two probes,
+	// and Watch would miss the change.
 	down bool
 }
 

@@ -117,8 +117,8 @@ func (s Spec) ID() string {
 // Open connects to a backend.
 type Open func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error)
 
-// Connect returns a function that opens any kind of backend. The instance callback gives this process's identity at the Kafka backend with
-// the given ID. That identity must be stable across restarts, or "" for none.
+// Connect returns a function that opens any kind of backend. For Kafka, that function calls instance(backendID) to get the name under which
+// this process identifies itself. The name must stay the same across restarts. It may be "" if the process has no such name.
 func Connect(embedded Open, kafka Kafka, instance func(id string) string) Open {
 	return func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error) {
 		switch s.Kind {

@@ -16,7 +16,8 @@ import (
 const (
 	// trialTimeout limits how long an unavailable store can delay startup.
 	trialTimeout = 3 * time.Second
-	// trialPrefix starts the test object's name. The periodic sweep cleans "global-note/", so a leftover test object gets deleted.
+	// trialPrefix starts the name of the object that tests create-if-absent. If the test leaves the object behind, the periodic cleanup of
+	// "global-note/" deletes it.
 	trialPrefix = "global-note/trial-"
 
 	condition = "the condition that an object is new (If-None-Match on S3, hard links in a folder)"

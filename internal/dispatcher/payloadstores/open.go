@@ -25,7 +25,7 @@ var ErrURL = errors.New("invalid payload store URL")
 type URLOptions struct {
 	// NATS is the connection for nats:// URLs without a url parameter. The caller must close it after closing the store.
 	NATS *nats.Conn
-	// NATSDir is passed as natsstore.Config.Dir to stores that use the NATS connection above.
+	// NATSDir is a folder on the embedded NATS server's disk. Stores that use the connection above measure free disk space there.
 	NATSDir string
 	// Existing makes OpenURL fail with claimcheck.ErrUnavailable instead of creating a missing folder or bucket.
 	Existing bool
@@ -253,11 +253,11 @@ func TakesCredentials(rawURL string) bool {
 // WithCredentials returns rawURL with its credentials-file parameter set to file.
 func WithCredentials(rawURL, file string) string { return withParameter(rawURL, credentialsFile, file) }
 
-// accountLimits is the query parameter that sets natsstore.Config.AccountLimits.
+// accountLimits is the query parameter that makes a NATS store ask JetStream for its account's storage limit.
 const accountLimits = "account-limits"
 
-// WithAccountLimits adds the parameter that makes a store query its JetStream account for the available space. URLs that do not
-// use the connection in URLOptions.NATS are returned unchanged.
+// WithAccountLimits returns rawURL with a parameter that makes the store ask JetStream for its account's storage limit. It changes only
+// nats:// URLs that name no server of their own.
 func WithAccountLimits(rawURL string) string {
 	if !NeedsNATS(rawURL) {
 		return rawURL

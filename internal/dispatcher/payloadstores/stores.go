@@ -42,22 +42,23 @@ type Ledger interface {
 type Config struct {
 	Ledger Ledger
 	Keys   *claimcheck.Keys
-	// TTL and Observer are passed on to claimcheck.Config.
+	// TTL is how long a payload is kept unless it is renewed. Observer collects metrics. See claimcheck.Config.
 	TTL      time.Duration
 	Observer claimcheck.Observer
 	// Sync makes folder stores fsync each payload, so that payloads survive a power loss. Set Sync if the records that refer to
 	// them also survive a power loss.
 	Sync bool
-	// MayBeAway lets Open succeed even if the most recently used store is unreachable. Run opens that store once its server is back.
+	// MayBeAway lets Open succeed although the configured store is unreachable, if the Ledger already lists it as the current store. Run
+	// opens the store once its server is back.
 	MayBeAway bool
-	// MayLackLedger is for a process that may have lost its data folder, and with it the Ledger. If the Ledger is empty, Open assumes that
-	// the configured store was in use before, so that MayBeAway still applies.
+	// MayLackLedger makes MayBeAway apply even if the Ledger is empty. Set it for a process that may have lost its data folder, and the
+	// Ledger with it.
 	MayLackLedger bool
-	// Buckets is passed on to URLOptions.
+	// Buckets opens all URLs except file:// and nats://. See URLOptions.Buckets.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
 	// Dial connects to JetStream for nats:// URLs that name no server. Any error other than ErrURL counts as an outage.
 	Dial func() (*nats.Conn, error)
-	// NATSDir is passed on to URLOptions.
+	// NATSDir is a folder on the embedded NATS server's disk, used to measure free space.
 	NATSDir string
 	// Complete, if set, adds process-local parameters such as a credentials file to a URL. It must not change the store's ID.
 	Complete func(ctx context.Context, url string) (string, error)
@@ -156,8 +157,8 @@ func (s *Stores) reopen(ctx context.Context) error {
 	return s.room.Use(s.withUnopened(s.open), s.current)
 }
 
-// add opens the store at url if needed, and returns its ID. A store that was used before (it is in the Ledger) is never recreated, because
-// an empty replacement would make its payloads look lost.
+// add opens the store at url unless it is already open, and returns its ID. If the Ledger shows that the store was used before, add does
+// not recreate a missing folder or bucket. The new one would be empty, and the store's payloads would look lost.
 func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	id, err := ID(url)
 	if err != nil || s.open[id] != nil {
@@ -190,8 +191,8 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember records url in the Ledger as the current store. Call it before writing to that store. An unopened store is only noted in
-// s.unproven: it may still have to be created, and s.add never creates a store that the Ledger lists.
+// remember records url in the Ledger as the current store. Call it before writing to that store. If the store could not be opened yet, url
+// goes into s.unproven instead. The store may not exist yet, and s.add would refuse to create it once it is in the Ledger.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {
@@ -341,7 +342,7 @@ func (s *Stores) drop(id string) error {
 	return nil
 }
 
-// Close closes the stores. The Checkroom returned by Room must no longer be in use.
+// Close closes the stores. All reads and writes of payloads through s.Room() must have ended.
 func (s *Stores) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// addCurrent opens the store for new payloads. With Config.MayBeAway it tolerates an outage, and leaves the store to be opened later.
-// Errors that waiting may not fix are still returned: a new URL may be a typo, and a missing folder or bucket will not come back.
+// addCurrent opens the store for new payloads. With Config.MayBeAway, an unreachable store is not an error, and is opened later. There are
+// two exceptions, because waiting may not help: a new URL, which may be a typo, and a missing folder or bucket.
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
@@ -46,9 +46,9 @@ func (s *Stores) reopenAfter() time.Duration {
 	return reopenInterval
 }
 
-// withUnopened copies open, and adds a stub that returns ErrUnavailable for each known store that failed to open. Leaving such a store out
-// would make its contents look deleted: a run whose cancellation is stored there would continue. A missing file:// store gets no stub,
-// because it may just have moved with the data folder.
+// withUnopened returns the given stores, plus a stub for each store that failed to open. The stub returns ErrUnavailable. Without it, the
+// store's objects would look deleted. For example, a cancelled run would not find its cancellation, and would continue. A file:// store
+// gets no stub, because its URL may simply be out of date after the data folder was moved.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {
 	all := maps.Clone(open)
 	for _, url := range s.urls() {

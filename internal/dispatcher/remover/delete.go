@@ -15,7 +15,8 @@ type Log struct {
 	Drop func()
 }
 
-// Delete deletes an empty log and its side logs. A log that still has events stays in use, unless l.Drop is set to force the deletion.
+// Delete deletes a log and the extra logs of its steps, such as those for dead letters. If events remain, it deletes nothing unless l.Drop
+// is set.
 func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) {
 	if l.Drop != nil {
 		l.Drop()

@@ -6,6 +6,6 @@
 //	Events   finds a flow's unfinished events, including those in the nested flows that it has called
 //	Delete   fences a log against writes, counts its events, and deletes it only if there are none
 //
-// Delete sets a write fence on the log. The fence blocks writes from all processes, even those that do not know of the removal.
-// No event is lost: if publishing to the fenced log fails, the event stays in the log that it was read from.
+// Before Delete checks that a log is empty, it blocks all writes to the log, even from processes that do not know of the removal.
+// A blocked write loses no event, because the event stays in the log that it was read from.
 package remover

@@ -34,8 +34,8 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 	})
 }
 
-// AddInInnerFlows adds to e the events that are in a nested flow and will return to the removed channel c. If the search hits its limit
-// and e is empty, a dummy event is added, so that c does not look drained.
+// AddInInnerFlows adds the events that the removed channel c has sent into nested flows, and that will come back to c. The search reads a
+// limited number of records. If it gives up while e is still empty, it adds a dummy event, so that c does not look drained.
 func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
@@ -60,7 +60,7 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 	return err
 }
 
-// IsReturnTo reports whether an event's return address leads back to channel c, or to any other step of c's flow.
+// IsReturnTo reports whether an event that is in a nested flow will come back to channel c, or to any other step of c's flow.
 func IsReturnTo(to flow.Return, c *channel.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool {
 		return to.UID == s.UID || to.Flow != "" && to.Flow == s.Part.Flow && to.Namespace == s.Namespace
@@ -75,7 +75,7 @@ func returnsOf(r *backend.Record) flow.Returns {
 	return flow.Returns(fields.Get("returns"))
 }
 
-// innerGroups returns the groups of all flows that the steps of c call, directly or indirectly. It skips removed flows.
+// innerGroups returns the consumer groups of all flows that the steps of c call, directly or indirectly. It skips removed flows.
 func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) {
 	seen := map[string]bool{"": true}
 	var follow func(log string)

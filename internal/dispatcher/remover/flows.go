@@ -5,7 +5,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Flows tracks how channels that were removed, but are still draining, depend on the other channels. It identifies channels by log name.
+// Flows knows which removed channels cannot be deleted yet, because events in other channels may still need them. It identifies channels by
+// log name.
 type Flows struct {
 	living map[Flow]bool
 	needs  map[string][]string
@@ -60,12 +61,12 @@ func (f *Flows) join(a, b string) {
 	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
 }
 
-// Lives reports whether a channel's Sequence or Parallel still exists. If so, the channel was removed only because the flow got shorter.
-// It must be drained completely, since its events may be for the remaining steps.
+// Lives reports whether a removed channel's Sequence or Parallel still exists, as it does after an edit that made the flow shorter. Such a
+// channel must be drained completely, because its events may be meant for steps that the flow still has.
 func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
-// Needed returns the channels to keep so that the events in the given ones can finish. Besides the given ones, those are the removed
-// channels that lie downstream or belong to the same deleted flow.
+// Needed takes channels that still have events, and returns the channels that must be kept until those events finish. These are the given
+// channels, the removed channels downstream of them and, for a deleted flow, all of its other channels.
 func (f *Flows) Needed(by ...string) map[string]bool {
 	needed := make(map[string]bool, len(by))
 	var add func(logs []string)

@@ -42,7 +42,7 @@ type Facts struct {
 	Late bool
 	// Recent is true if the channel or subscription was only just removed, and may reappear shortly.
 	Recent bool
-	// Shared is true if the leftover events must move to another log, because their current log has other users or is being deleted.
+	// Shared is true if undelivered events cannot be left in their current log, because others use that log or it is being deleted.
 	Shared bool
 	// Dropped is true if the undelivered events should be discarded.
 	Dropped bool

@@ -68,7 +68,7 @@ type Engine struct {
 	Egress egress.Config
 	// Servers knows the pods behind addresses; nil means an empty View. The replica closes it.
 	Servers *servers.View
-	// Secrets is passed on to channel.Config.
+	// Secrets provides the secrets that workflows use in their calls. It may be nil.
 	Secrets channel.Secrets
 	// RunHistory provides the run history database. If it is nil, run history is off.
 	RunHistory history.Source
@@ -78,15 +78,15 @@ type Engine struct {
 	Circle func(broker string, triggers []string)
 	// Entered, if set, is called for each event that enters a channel. See flow.EntryObserver.
 	Entered func(*channel.Channel, *event.Event)
-	// HeadStart is passed on to channel.Config.
+	// HeadStart reports whether an event may be delivered while it is still being written to the log. See channel.Config.HeadStart.
 	HeadStart func(log string) bool
 	// Tracer, if set, creates trace spans for the deliveries of events.
 	Tracer channel.Tracer
-	// Admit and AdmitTLS set ingress.Handler.Admit for the HTTP and the HTTPS server, respectively.
+	// Admit and AdmitTLS, if set, authorize the senders of events on the HTTP and the HTTPS server, respectively.
 	Admit, AdmitTLS Admission
-	// AdmitLink sets ingress.Handler.AdmitLink for the plain HTTP server.
+	// AdmitLink, if set, may reject plain HTTP requests that fetch a flow's answer or use a callback URL.
 	AdmitLink func() error
-	// OwnName is passed on to ingress.Handler.
+	// OwnName, if set, reports whether a host name is certain to refer to this server. It guards against DNS rebinding.
 	OwnName func(host string) bool
 }
 
@@ -102,14 +102,14 @@ type Settings struct {
 
 	// Only Open applies the fields below: a change needs a restart.
 
-	// Window is passed on to channel.Config.
+	// Window is the maximum number of records in flight per subscription.
 	Window int
 	// MaxStructuredBytes limits the size of a structured-mode message, which must be read into memory completely. If it is 0, the
 	// backend's limit applies.
 	MaxStructuredBytes int
 }
 
-// Admission is the type of ingress.Handler.Admit.
+// Admission decides whether a sender may post to a channel, given its Authorization header. See ingress.Handler.Admit.
 type Admission = func(context.Context, *channel.Channel, string) (func(*event.Event) error, error)
 
 // Validate reports all problems in e.
@@ -138,13 +138,13 @@ type Life struct {
 	// Guard controls access to events at /debug/hops, /debug/dead-letters and /api/v1/. nil admits
 	// every caller of the admin server.
 	Guard Guard
-	// Actors authorizes admin requests that change something. It is used only if the Guard field is set, and a nil Actors then makes the
-	// API read-only.
+	// Actors authorizes admin requests that change something. If the Guard field is nil, Actors is ignored. If only Actors is nil, the API
+	// is read-only.
 	Actors Guard
 	// Pause pauses or resumes subscriptions ("namespace/name") in the table. If it is nil, this replica cannot pause anything.
 	Pause func(ctx context.Context, subscriptions []string, paused bool) error
-	// Released is an optional hook that runs after "sidestep release", which unblocks events that wait for a newer version of their flow.
-	// The chosen function reports whether a subscription was affected.
+	// Released, if set, is called after "sidestep release". That command unblocks events that are waiting for a newer version of their
+	// flow. The "chosen" callback reports whether the command applied to a subscription.
 	Released func(ctx context.Context, chosen func(*channel.Channel, *channel.Subscription) bool) error
 	// Handlers are added to the admin server.
 	Handlers map[string]http.Handler

@@ -89,8 +89,8 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 const lettersRecounted = 2000
 
 // countMovedLetters corrects the dead letter counts in statuses, on a best-effort basis. Editing a flow can move a step to another
-// subscription, while its dead letters stay behind. Each is therefore counted at the step that a redrive would call. Dead letters whose
-// step was removed are counted in the returned map, by subscription.
+// subscription, but its dead letters stay stored under the old one. This function counts them at the new subscription. If the step was
+// removed instead, it counts them in the returned map, which is keyed by subscription.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) map[string]int64 {
 	v := o.Dispatcher.Hold()
 	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
@@ -165,8 +165,8 @@ func (n stepNames) of(l *channel.Letter) string {
 		if s.Workflow != nil { // name the workflow's step, although the address was called by one of its tasks
 			return s.StepName()
 		}
-		// Find the step by the address that was called, in case the flow has been edited. We cannot trust l.Replaced at a flow's first
-		// step, whose records lack the step list needed to detect an edit.
+		// An edit may have replaced the step although l.Replaced is false. Records at a flow's first step carry no list of the flow's
+		// steps, so edits go undetected there. Look the step up by the address that was called.
 		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName())
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))

@@ -19,11 +19,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// erasedAtOnce limits the eraser's concurrent requests to the payload store. A workflow loop may have left thousands of answers.
+// erasedAtOnce limits concurrent requests to the payload store while a run is erased. A run with a loop may have thousands of objects.
 const erasedAtOnce = 16
 
-// These limit the search of a long run's history for data to erase, so that time is left for the erasing. The search ends after
-// pagingTimeout, or after finding maxAnswers stored answers.
+// To erase a long run, we first search its history for stored answers. The search stops after pagingTimeout, or once it has found
+// maxAnswers, so that time is left to delete them.
 const (
 	pagingTimeout = 20 * time.Second
 	maxAnswers    = 20_000
@@ -107,8 +107,8 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	return e.store.Forget(ctx, key)
 }
 
-// eachEntry calls visit for each history entry of a run, until visit returns false. It reports whether it got through all entries. That
-// never succeeds with an older history server, which lacks paging.
+// eachEntry calls visit for each history entry of a run, until visit returns false. It reports whether it visited all entries. With an
+// older history server that lacks paging, it always returns false.
 func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pagingTimeout)
 	defer cancel()

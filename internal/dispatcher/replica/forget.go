@@ -43,8 +43,8 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 	})
 }
 
-// awaited returns an error if it is too early to erase the runs with c.ID, because one is unfinished in some flow. Nested runs share an
-// ID, and the outer run may still need the inner run's answer.
+// awaited returns an error if a run with c.ID is unfinished in any flow. It is then too early to erase even the finished ones: a nested run
+// has the same ID as its outer run, which may still need the nested run's answer.
 func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
 	if len(open) == 0 {

@@ -29,10 +29,10 @@ func (o *operator) chosenJoins(c *adminapi.WaitChoice) ([]channel.JoinStatus, ch
 	return o.Dispatcher.Joins(func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c.Choice, ch, s) }), waits, nil
 }
 
-// refreshesAtOnce limits how many joins one request refreshes concurrently.
+// refreshesAtOnce limits how many joins one admin request reloads at the same time.
 const refreshesAtOnce = 64
 
-// refresh reloads the state of the joins. It does so concurrently, because each join that another process runs may take seconds.
+// refresh reloads the state of the joins. It does so concurrently, because each may wait for seconds until its stored state is opened.
 func refresh(ctx context.Context, joins []channel.JoinStatus) {
 	var all errgroup.Group
 	all.SetLimit(refreshesAtOnce)
@@ -64,8 +64,8 @@ func (o *operator) Joins(ctx context.Context, c adminapi.WaitChoice) ([]adminapi
 			name := adminapi.RemovedStep
 			if step := joins[i].StepOf(w); step != nil {
 				name = step.StepName()
-				// The flow was edited, and this subscription now belongs to a step that does not use the join. Name the join after the
-				// earlier step, whose asynchronous answer is still awaited.
+				// An event awaits a step's callback here, but the subscription's step neither uses callbacks nor joins events. So the flow
+				// has been edited since the call. Show the name and timeout of the step that was called.
 				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 {
 					all[i].Name, all[i].AnswersWithin = name, step.AnswersWithin
 				}

@@ -8,22 +8,22 @@ type Load struct {
 	Ended float64
 	// InFlight is the number of records being processed.
 	InFlight int
-	// Places is how much of its concurrency limit the replica's busiest step uses, from 0 to 1. It ignores steps whose service
-	// could not handle more calls anyway.
+	// Places is the fraction of its concurrency limit that the busiest step uses, from 0 to 1. Steps whose service is saturated are
+	// ignored, because more concurrency would not help them.
 	Places float64
 	// Waiting is the number of unacked events that are ready for delivery, across all subscriptions. It is negative if the number
 	// is unknown or was not requested.
 	Waiting int64
 }
 
-// minSlotShare is the fraction of its concurrency limit that a step must use to count towards Load.Places.
+// A step that uses less than minSlotShare of its concurrency limit is ignored when the replica's load is computed.
 const minSlotShare = 0.5
 
 // waitingFresh is the maximum age of the cached count of waiting events.
 const waitingFresh = 5 * time.Minute
 
-// Load returns the replica's load without blocking. If the argument is true, Load includes the cached count of waiting events,
-// and refreshes that count in the background for the next call.
+// Load returns the replica's load without blocking. It counts the waiting events only if "waiting" is true. That count comes from a cache,
+// which Load refreshes in the background for the next call.
 func (r *Replica) Load(waiting bool) Load {
 	l := Load{Ended: r.metrics.Ended(), Waiting: -1}
 	if waiting {

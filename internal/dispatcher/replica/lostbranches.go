@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// withoutLostBranches hides the removed, idle branches of a Parallel, and their filter steps. They would stay listed for long, because
-// standalone processes that share a signing key delete them only with the whole Parallel.
+// withoutLostBranches hides the idle branches that were removed from a Parallel, and their filter steps. When several standalone processes
+// share a signing key, they keep such branches until the whole Parallel is deleted, which would clutter the list.
 func withoutLostBranches(steps []adminapi.Step) []adminapi.Step {
 	idle, lost := make(map[string]bool), make(map[string]bool) // keyed by the branch's channel
 	for i := range steps {

@@ -64,8 +64,8 @@ func (o *operator) oneWorkflow(c *adminapi.Choice) (found *flow.Step, _ error) {
 	return found, nil
 }
 
-// groupWith counts r in the group with the same version, tasks and reason. A missing group is added, unless there are already
-// MostGroups.
+// groupWith adds a run to the summary of a migration. The summary groups runs by their version, their tasks and the reason, if any, why
+// they were not migrated. Once it has MostGroups groups, a run that fits none of them is left out.
 func groupWith(groups []adminapi.MigratedRuns, r *channel.MigratedRun, why string) []adminapi.MigratedRuns {
 	for i := range groups {
 		if g := &groups[i]; g.Version == r.Version && g.Stay == why && slices.Equal(g.Tasks, r.Tasks) {

@@ -208,7 +208,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 	return step
 }
 
-// whyApart returns the reason why the step cannot be called by a sidecar in a shared pod, or "" if it can.
+// whyApart returns why the dispatcher must call this step itself, or "" if a sidecar in the step's pod may call it.
 func whyApart(s *channel.Subscription) string {
 	switch {
 	case s.Unrepeatable:

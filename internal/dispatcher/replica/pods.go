@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/trap"
 )
 
-// Servers describes the pods behind a subscription's step, or behind each target of its workflow. It omits single-server targets.
+// Servers describes the pods of the service that a subscription calls. For a workflow, it does so for each of the workflow's target
+// services. An address with just a single server behind it is left out.
 func (r *Replica) Servers(s *channel.Subscription) (all []adminapi.Servers) {
 	add := func(name string, t *egress.Target) {
 		d := r.engine.Servers.Describe(t)

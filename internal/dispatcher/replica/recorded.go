@@ -224,7 +224,7 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	return out
 }
 
-// shownTarget masks the path of a recorded URL for display. Older dispatchers (stored format 5) recorded paths unmasked.
+// shownTarget masks the path of a URL from run history, because older releases (storage format 5) did not mask it before storing it.
 func shownTarget(target string) string {
 	if u, err := url.Parse(target); err == nil && u.Host != "" && u.User == nil && u.RawQuery == "" {
 		return workflow.ShownURL(u)

@@ -38,7 +38,7 @@ func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice,
 	return out, nil
 }
 
-// begins reports whether events enter their flow through c. That is true of all but the inner channels of a Sequence or Parallel.
+// begins reports whether c is the first channel of its flow. It is false only for the later channels of a Sequence or Parallel.
 func begins(c *channel.Channel, s *channel.Subscription) bool {
 	_, kind := flowOf(c, s)
 	return kind != sequence.SequenceKind && kind != sequence.ParallelKind || sequence.IsEntrance(c.Name)

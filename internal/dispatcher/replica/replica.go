@@ -176,7 +176,7 @@ func (r *Replica) Close() error {
 	return errors.Join(errs...)
 }
 
-// SetPods updates the map of pods whose sidecars can run steps. It does nothing if Engine.SlipKey was not set.
+// SetPods tells the replica which steps it can call through the sidecar of which pod. It does nothing if Engine.SlipKey was not set.
 func (r *Replica) SetPods(m *colocate.Map) error {
 	if r.pods == nil {
 		return nil
@@ -193,7 +193,7 @@ func (r *Replica) Use(s Settings) error {
 	return r.engine.Servers.Use(s.Routing, s.ByURL)
 }
 
-// SetSlipKey changes the key that signs routing slips.
+// SetSlipKey changes the key that signs routing slips, which tell a sidecar which steps to call.
 func (r *Replica) SetSlipKey(key ed25519.PrivateKey) error {
 	if r.pods == nil {
 		return nil

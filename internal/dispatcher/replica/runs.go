@@ -155,8 +155,8 @@ func (o *operator) cancelled(c *adminapi.Choice) (all []adminapi.Run) {
 // runsRecounted is the maximum number of waiting events that one call of uncountCancelled reads.
 const runsRecounted = 1000
 
-// uncountCancelled subtracts cancelled runs from the backlogs in statuses. A cancelled run's record stays in the log until it is
-// due, and would otherwise be counted. The correction is best effort.
+// uncountCancelled subtracts cancelled runs from the backlogs in statuses, on a best-effort basis. Cancelling a run does not delete its
+// record, so the broker keeps counting the record until it is due for delivery.
 func (o *operator) uncountCancelled(ctx context.Context, statuses []channel.Status) {
 	affected, recounted, remaining := make(map[string]bool), make(map[string]*channel.Status), int64(runsRecounted)
 	for _, c := range o.Dispatcher.Cancellations() {
@@ -240,6 +240,6 @@ func (o *operator) Cancelled(ctx context.Context, c adminapi.Choice) error {
 	return err
 }
 
-// alone reports whether this dispatcher is the only one that the web UI and the CLI talk to. Having no Guard, as in standalone mode, is
-// taken as the sign of that.
+// alone reports whether this is the only dispatcher that the web UI and the CLI talk to. We assume so if the admin server has no access
+// control, as in standalone mode.
 func (o *operator) alone() bool { return o.life.Guard == nil }

@@ -47,7 +47,7 @@ func (o *operator) workflows(ctx context.Context, c adminapi.Choice) (all []admi
 // runAtTask identifies one run at one task, so that the run is counted once even if it has several calls or records there.
 type runAtTask struct{ entry, task string }
 
-// countInFlight adds the runs with calls in flight to w.Activity, and returns their entry IDs.
+// countInFlight counts, in w.Activity, the runs that have a call in flight at each task. It returns the internal IDs of those runs.
 func (o *operator) countInFlight(w *adminapi.Workflow) (entries map[string]bool) {
 	entries, counted := make(map[string]bool), make(map[runAtTask]bool)
 	for _, a := range o.attempts(adminapi.Choice{Channel: w.Channel, Subscription: w.Subscription}) {

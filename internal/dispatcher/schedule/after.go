@@ -38,8 +38,8 @@ func (f *follower) followEnds(ctx context.Context) {
 	}
 }
 
-// agree returns the next run's start time, the same on all dispatchers: the first one to store its proposal wins. A stored time that is
-// not after last belongs to an earlier run, and is replaced.
+// agree makes all dispatchers use the same start time for the next run. Each tries to store its proposal, and all return the one that was
+// stored first. A stored time at or before "last" is left over from an earlier run, and is overwritten.
 func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return proposed, nil

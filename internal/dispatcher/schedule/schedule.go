@@ -75,8 +75,8 @@ type follower struct {
 	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
-	// handled passes the schedule on to the workflow's next version, so that no run is skipped or repeated. On exit, the goroutine sends
-	// the time up to which it has started runs.
+	// When the goroutine exits, it sends on handled the time up to which it has started runs. If the workflow was edited, the new version's
+	// goroutine continues from that time, so that no run is skipped or repeated.
 	handled chan time.Time
 }
 
@@ -126,8 +126,8 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 	}
 }
 
-// takeOver runs the schedule until ctx ends, continuing where former (the previous workflow version, or nil) stopped. It returns the time
-// up to which it has started runs. That time is zero except for schedule.cron and schedule.every.
+// takeOver runs the schedule until ctx ends. If former is not nil, it ran the workflow's previous version, and takeOver continues where it
+// stopped. For schedule.cron and schedule.every, the result is the time up to which runs were started. Otherwise it is zero.
 func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
 	var since time.Time
 	if former != nil {

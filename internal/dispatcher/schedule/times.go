@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// makeUpWithin is how late a missed run may still be started. Scheduled runs are deduplicated for as long, so it is safe to start one
-	// that may have run already.
+	// makeUpWithin is how late a missed run may still be started. If the run did start after all, no harm is done: the engine detects
+	// duplicates of a scheduled run for at least this long.
 	makeUpWithin = time.Hour
 	// maxDowntime is how long saved progress is kept after the next run was due.
 	maxDowntime = 30 * 24 * time.Hour
@@ -103,8 +103,8 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 	return time.Time{}
 }
 
-// resume returns where to continue the schedule after a restart. If runs were missed, that is just before the latest of them, so that it
-// runs now. If none needs catching up, it is the current time. The result is zero if ctx ends first.
+// resume returns the time from which the schedule continues after a restart. That is normally the current time. If runs were missed
+// recently, it is just before the last missed run, so that only this run is started late. The result is zero if ctx ends first.
 func (f *follower) resume(ctx context.Context) time.Time {
 	now := time.Now()
 	handled, err := f.handledUntil(ctx, now)
@@ -132,7 +132,7 @@ func (f *follower) resume(ctx context.Context) time.Time {
 
 // lastTimes returns up to n due times, newest first, looking back from now for the given duration.
 func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times []time.Time) {
-	// Schedule.Next cannot go backwards, so scan forwards from ever earlier starting points until n times are found.
+	// Schedule.Next only goes forwards. So start a little in the past, and double the distance until the range contains n due times.
 	for back := time.Duration(0); len(times) < n && back < within; {
 		back, times = min(2*back+time.Second, within), nil
 		for t := f.schedule.Next(now.Add(-back)); !t.IsZero() && !t.After(now); t = f.schedule.Next(t) {
@@ -174,8 +174,8 @@ func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, 
 	return now, err
 }
 
-// handledByOlderBuild recovers a schedule's progress after an upgrade from a release that did not save it. Each started run leaves a
-// deduplication note for about a day. The result is the due time of the newest run with such a note, or now if there is none.
+// handledByOlderBuild finds a schedule's last run after an upgrade from a release that did not save its progress. Each run leaves a
+// deduplication marker in the payload store for about a day. The result is the due time of the newest run that has one, or else "now".
 func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
 	const maxLookups = 16
 	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, maxLookups) {

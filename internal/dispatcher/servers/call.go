@@ -100,7 +100,7 @@ func (g *Group) hasHealthyPod() bool {
 }
 
 // rest briefly stops calls to pod m after repeated failures. A pod that fails fast looks idle, so the balancer would send it even more
-// calls. Outlier ejection does not cover this: it removes at most half of the pods, and no overloaded ones.
+// calls. The balancer's own outlier ejection is not enough: it ejects at most half of the pods, and never ejects a pod for overload.
 func (g *Group) rest(m *member) {
 	if m.resting || m.failures < 2 {
 		return

@@ -13,10 +13,10 @@
 //
 // # Decisions
 //
-//   - Background dials detect that a pod is back. Probing a blocked pod with events would delay each such event by a second.
-//   - A Service's URL may lead to any pod. Under a per-pod limit, the URL is therefore called only while no pod can be reached.
-//     It gets the limit of one pod, and its calls count against every pod.
-//   - An unready pod's calls stay counted until they end, because a busy pod often fails its readiness probe.
-//   - While all pods fail, none is ejected. The fault is then elsewhere, and all pods are needed once it is fixed.
-//   - Zones are ignored. Without load reports, nearby pods would get all calls while the others are idle.
+//   - We find out that a pod is reachable again by dialing it in the background. Trying it with real events could delay each by a second.
+//   - A call to a Service's URL may land on any pod, and so break a per-pod limit. With such a limit, we use the URL only while no pod
+//     can be reached directly. We then allow as many calls as for one pod, and count each of them against every pod.
+//   - When a pod becomes unready, we keep counting its calls in flight. It may have failed its readiness probe only because it is busy.
+//   - If all pods are failing, none is ejected. The fault is then elsewhere, and all pods are needed once it is fixed.
+//   - We do not prefer pods in the same zone. Pods do not report their load, so nearby ones would get all calls while others are idle.
 package servers

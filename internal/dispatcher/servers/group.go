@@ -207,8 +207,8 @@ func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replic
 	}
 }
 
-// recheck ends w's wait with an error if its context is done (ended) or no pods are left. A nil result means that w has been granted a
-// pod, or should keep waiting.
+// recheck decides whether a call that waits for a pod must give up. It returns an error if no pods are left, or if "ended", the error of
+// the call's context, is set. It returns nil if the call has been given a pod, or should keep waiting.
 func (g *Group) recheck(w *waiter, ended error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -219,7 +219,7 @@ func (g *Group) recheck(w *waiter, ended error) error {
 	return cmp.Or(ended, egress.ErrNoPod)
 }
 
-// State is a pod as operators see it. Calls and Rate cover all of the pod's steps.
+// State describes a pod for display. If the pod serves several steps, Calls and Rate are the totals for all of them.
 type State struct {
 	Name    string
 	Calls   int

@@ -12,17 +12,18 @@ import (
 )
 
 const (
-	// Each DNS name is resolved again after lookupPause, or after lookupGap times the number of names if that is longer.
+	// lookupPause is the minimum pause between two rounds of DNS lookups. With many names, the pause grows to lookupGap per name.
 	lookupPause, lookupGap = 2 * time.Second, 20 * time.Millisecond
 	lookupTimeout          = 3 * time.Second
 	lookupsAtOnce          = 16
 	maxAddresses           = 1024 // per name
 )
 
-// Declared is a Service from the YAML files. An entry in Pods that has no ID is a host name, and each of its DNS addresses becomes a pod.
+// Declared is a Service from the YAML files. An entry in Pods without an ID stands for a host name. The Resolver looks the name up, and
+// makes a pod of each IP address.
 type Declared struct {
 	Service
-	// Limited is set if a per-pod limit applies. Without that limit, a Service with a single pod is simply called by its URL.
+	// Limited is set if the concurrent calls to each pod are limited. If not, a Service with a single pod is simply called by its URL.
 	Limited bool
 }
 
@@ -37,7 +38,7 @@ type Resolver struct {
 	found    map[string][]netip.Addr // by name
 }
 
-// NewResolver returns a Resolver for v. Names have no pods until Run has looked them up.
+// NewResolver returns a Resolver that updates v. Pods that are given by host name appear only after Run has resolved the name.
 func NewResolver(v *View) *Resolver {
 	return &Resolver{view: v, lookup: net.DefaultResolver.LookupNetIP, changed: make(chan struct{}, 1)}
 }
@@ -88,7 +89,7 @@ func (r *Resolver) publish() {
 	r.view.Set(all)
 }
 
-// Run looks up the names again and again, until ctx ends.
+// Run periodically resolves the host names of the declared Services, until ctx ends.
 func (r *Resolver) Run(ctx context.Context) {
 	for {
 		r.mu.Lock()

@@ -17,11 +17,9 @@ import (
 
 // Service describes one port of a Service. It must not be modified after it is passed to a View.
 type Service struct {
-	// ID, if not empty, identifies the Service even when its Origins change. The Service then keeps its call counts and its queue of
-	// waiting calls.
+	// ID is optional. It lets the View recognize a Service whose addresses have changed, and keep its call counts and waiting calls.
 	ID string
-	// Origins are the Service's addresses, the usual one first. For a Service with ByURL, an Origin may give just the Host, to match all
-	// ports.
+	// Origins are the Service's addresses, the usual one first. If ByURL is set, an Origin that has only a Host matches all ports.
 	Origins []egress.Origin
 	Pods    []Pod
 	// ByURL, if not empty, is the reason why calls must go to the Service's URL rather than straight to a pod.
@@ -32,10 +30,10 @@ type Service struct {
 type Pod struct {
 	// ID identifies the pod, and is the same in every Service and chain of steps that the pod serves. Name is for display.
 	ID, Name string
-	// Address and Host are documented in egress.Replica.
+	// Address is the pod's host and port. Host, if set, replaces the URL's host in the Host header and in certificate verification.
 	Address, Host string
 	Weight        int
-	// Probe is set if the code that supplied the pod checks the pod's reachability itself.
+	// Probe is optional. Set it if the caller has its own check of whether the pod is reachable.
 	Probe Probe
 }
 
@@ -46,7 +44,8 @@ type Probe interface {
 	Lost()
 }
 
-// Route says whether calls to a Knative Service go directly to its revisions' servers or to its URL. ByURL says why the URL is used.
+// Route describes how a Knative Service is called. Either calls go directly to the servers in Groups, or they go to the Service's URL, and
+// ByURL gives the reason.
 type Route struct {
 	Groups []*Group
 	ByURL  string
@@ -153,7 +152,8 @@ func (g *Group) moveTo(o egress.Origin) {
 	g.url.Address = net.JoinHostPort(o.Host, o.Port)
 }
 
-// find returns the pods behind o or, if o must be called by its URL, the reason. Both are zero if o is unknown. v.mu must be held.
+// find returns the pods behind an address. If calls must go to the URL rather than to a pod, it returns the reason instead. For an unknown
+// address it returns neither. v.mu must be held.
 func (v *View) find(o egress.Origin) (*Group, string) {
 	if g := v.groups[o]; g != nil {
 		return g, ""
@@ -164,8 +164,8 @@ func (v *View) find(o egress.Origin) (*Group, string) {
 	return v.find(egress.Origin{Host: o.Host, Port: o.Port})
 }
 
-// Replicas implements egress.Config.Replicas. A new Service's pods may not be known yet. If it has a per-pod limit, it counts as one pod
-// meanwhile, so that the limit still holds.
+// Replicas returns the pods behind an address, for egress.Config.Replicas. A new Service's pods may not be known yet. If the Service has a
+// per-pod limit, its URL is treated as a single pod until they are, so that calls are still limited.
 func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 	if v.off.Load() {
 		return nil
@@ -190,8 +190,8 @@ func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
 
 // Description says how a target is called.
 type Description struct {
-	// Chosen means that Sidestep picks a pod for each call; Pods may still be empty. If calls go to the URL instead, ByURL says why. A
-	// plain single server needs no reason.
+	// Chosen is true if Sidestep picks a pod for each call, even if there are no pods right now. Otherwise calls go to the URL, and ByURL
+	// gives the reason. ByURL is empty if the URL is simply that of a single server.
 	Chosen bool
 	ByURL  string
 	Pods   []State

@@ -1,5 +1,5 @@
-// Package signing manages an installation's signing keys. slipkey.go handles the key pair for routing slips. The shared keys
-// below sign the internal headers of records and the links to payloads.
+// Package signing manages an installation's signing keys. A key pair (slipkey.go) signs the instructions that dispatchers send to
+// sidecars. The shared keys below sign the internal headers of records and the download URLs of payloads.
 //
 //	Secret sidestep-signing, renewed by kube/ring
 //	  key   the signing key, for programs that support only one key
@@ -152,8 +152,8 @@ func ReadFile(file string) ([]Key, error) {
 // Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use installs the keys for signing payload claims and, if headers is not nil, record headers. The first key signs, and the others only
-// verify. Keys with the role Names are skipped.
+// Use installs the keys that sign the names of stored payloads and, if headers is not nil, record headers. The first key signs, and the
+// others only verify. Keys with the role Names must do neither, and are skipped.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret
 	var all [][]byte
@@ -172,8 +172,8 @@ func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 // Poll is how often Follow reads the file. The kubelet takes a minute or two to update a mounted Secret.
 const Poll = 5 * time.Second
 
-// Follow polls the key file until ctx ends, and passes changed keys to use. The read argument is Read or ReadFile. The was argument holds
-// the keys now in use.
+// Follow polls the key file until ctx ends, and calls use() whenever the keys change. Pass Read or ReadFile as "read", and the keys
+// currently in use as "was".
 func Follow(ctx context.Context, read func(string) ([]Key, error), file string, was []Key, use func([]Key) error, log *slog.Logger) {
 	tick := time.NewTicker(Poll)
 	defer tick.Stop()

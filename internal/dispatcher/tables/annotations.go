@@ -14,35 +14,37 @@ import (
 
 // Annotations are the parsed annotations of a step's Service. The zero value means that none are set.
 type Annotations struct {
-	// Reference, HTTPLink, NoKey, MaxInFlight and Rate are copied to egress.Target.
+	// Reference sends the step a URL instead of a large payload, and HTTPLink makes that always an http URL. NoKey omits the
+	// Idempotency-Key header. MaxInFlight and Rate limit the calls to the step. See egress.Target.
 	Reference   bool
 	HTTPLink    bool
 	NoKey       bool
 	MaxInFlight int
 	Rate        float64
-	// PerPod and PerPodIgnored are egress.Target.MaxInFlightPerPod and PerPodIgnored.
+	// PerPod limits the events in flight to each pod. PerPodIgnored means that this limit was set on a Knative Service, and has no effect.
 	PerPod        int
 	PerPodIgnored bool
-	// OwnPods lets Services that share a URL each have their own pods. Pods are looked up by address and LimitKey, so Apply then sets
-	// LimitKey even without a limit. OwnPods is not an annotation.
+	// OwnPods is set by the caller, for a Service that shares its address with others but has its own pods. Only LimitKey tells such
+	// Services apart when pods are looked up, so Apply then copies LimitKey even if the step has no limit.
 	OwnPods bool
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
-	// ReadEarly is "true" or "false"; if empty, the default depends on BehindProxy. BehindProxy comes from the caller, not from an
-	// annotation, and marks a Knative Service or a step in a service mesh.
+	// ReadEarly ("true" or "false") says whether the step may start receiving a large event while the previous step is still writing it. If
+	// it is empty, that is allowed except through a proxy. The caller sets BehindProxy for a Knative Service or a step in a mesh.
 	ReadEarly   string
 	BehindProxy bool
-	// LimitKey and IDPerLink are not annotations: the caller sets them, and Apply copies them to egress.Target. LimitKey gives a
-	// step its own limits when it shares a server with other steps.
+	// LimitKey gives a step its own limits when it shares a server with other steps. IDPerLink gives the event a new id for each callback
+	// URL; see egress.Target. Both are set by the caller, not by annotations.
 	LimitKey  string
 	IDPerLink bool
-	// Unrepeatable and AnswersWithin are copied to channel.Subscription.
+	// Unrepeatable keeps a crash from silently running the step twice for one event. AnswersWithin is how long the step has to post its
+	// answer to a callback URL after responding with 202.
 	Unrepeatable  bool
 	AnswersWithin time.Duration
 	// Shadow is a URL or the name of a Service in the same namespace. ShadowShare is the fraction of events it gets; 0 means all.
 	Shadow      string
 	ShadowShare float64
-	// Wake is copied to egress.Target.
+	// Wake is the URL path to GET in order to start a step that has scaled to zero. See egress.Target.Wake.
 	Wake string
 }
 
@@ -51,8 +53,8 @@ func (a *Annotations) Limited() bool {
 	return a.MaxInFlight > 0 || a.PerPod > 0 || a.Rate > 0 || a.LimitBy != ""
 }
 
-// OfKnativeService disables a per-pod limit, and sets PerPodIgnored so that the user is warned. Knative Serving scales on the requests
-// that reach it, so queueing them in the dispatcher would keep it from adding pods.
+// OfKnativeService adapts the annotations to a Knative Service: it removes any per-pod limit, and sets PerPodIgnored to warn the user. The
+// limit would make requests wait in the dispatcher. Knative's autoscaler would not see them there, and would add no pods.
 func (a *Annotations) OfKnativeService() { a.PerPod, a.PerPodIgnored = 0, a.PerPod > 0 }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.
@@ -90,7 +92,7 @@ func (a *Annotations) limit(t *egress.Target) {
 // Annotation holds the parser and the fallback value for one annotation of a step.
 type Annotation struct {
 	Read func(text string) error
-	// Careful is the safe value to use in cluster mode if the annotation is invalid.
+	// Careful is a safe fallback. In a cluster, it is used in place of an annotation value that does not parse.
 	Careful string
 }
 

@@ -24,7 +24,8 @@ type Builder struct {
 	NoAnswers     bool
 }
 
-// ShortCircuit returns the short-circuit mode with this name, or channel.Unsaid if the name is empty or unknown.
+// ShortCircuit parses the setting that says when an event may go from one step to the next without being stored. It returns channel.Unsaid
+// if the name is empty or unknown.
 func ShortCircuit[S ~string](name S) channel.ShortCircuit {
 	switch name {
 	case sequence.ShortCircuitColocated:
@@ -79,9 +80,9 @@ type Subscription struct {
 // Step describes a subscriber that is called by its URL.
 type Step struct {
 	Annotations
-	// SharesHost is copied to channel.Subscription.
+	// SharesHost means that Name is only a guess, taken from a Service with the same host and port as the step.
 	SharesHost bool
-	// Name becomes channel.Subscription.Step, and Elsewhere becomes channel.Subscription.Elsewhere.
+	// Name is the name that the step's author gave it, if any. Elsewhere means that another process delivers the step's events.
 	Name      string
 	Elsewhere bool
 	// LimitedBy is the "namespace/name" of the cluster object that sets the step's limits, or "" if there are no limits.
@@ -116,8 +117,8 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Sub
 	case c.Spec.AwaitFlows && !(out.Part.Filter && s.Reply == nil):
 		out.Calls, out.Step = to.Channel, sequence.FlowName(to.Channel)
 	default:
-		// The subscriber is one of our channels, which never replies. Treat it as the reply destination, so that the event gets there
-		// without an HTTP call.
+		// The subscriber is itself a Sidestep channel, so it would never reply. Make it the reply destination instead: the event then gets
+		// there without an HTTP call.
 		out.Reply = to
 	}
 	return out

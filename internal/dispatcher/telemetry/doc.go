@@ -15,6 +15,7 @@
 //
 //   - The History shows the latest events without a database, so it is lost when the process exits. Hops are encoded into
 //     append-only chunks, so they create no garbage and readers do not block writers.
-//   - The History decides whether to keep an event for longer only when its hops are evicted from the recent ring, because later
-//     failures are known by then. It samples by trace ID or event ID, so all dispatchers keep the same events.
+//   - The History keeps failed and slow events for longer, plus a sample of the others. It picks them only when their hops are about to
+//     be evicted, because an event that starts well may fail later. It samples by trace ID or event ID, so all dispatchers keep the
+//     same events.
 package telemetry

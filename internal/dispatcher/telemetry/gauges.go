@@ -83,7 +83,7 @@ func counter(reg prometheus.Registerer, name, help string, value func() uint64) 
 	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(value()) }))
 }
 
-// Backends registers the metrics about backends that are read at each scrape.
+// Backends registers gauges for logs that are moving between backends and for unreachable backends. Each scrape runs the callbacks.
 func Backends(reg prometheus.Registerer, moving func() int, unreachable func() bool) {
 	gauge := gauges(reg)
 	gauge("sidestep_logs_moving", "Logs on their way from one backend to another.", func() float64 { return float64(moving()) })

@@ -79,7 +79,7 @@ type hanging struct {
 	pause int       // index into pauses, the growing delays between repeated log lines
 }
 
-// TellHangs logs the steps that do not answer, until ctx ends. It must be called after Tell and Remember.
+// TellHangs logs a warning for each step whose calls hang, until ctx ends. Call m.Tell and m.Remember first.
 func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 	logged := make(map[target]*hanging)
 	for sleep.For(ctx, hangCheckInterval) {
@@ -99,7 +99,7 @@ func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 			m.trouble.logger.Warn(b.hangs(ctx, d, now), b.attrs...)
 		}
 		for at, h := range logged {
-			// Log that the hang is over, unless the call ended in a failure, which m.trouble logs.
+			// If we warned about a hanging call that has now succeeded, say so. A failed call is logged by m.trouble instead.
 			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) {
 				m.trouble.logger.Info(fmt.Sprintf("%s has answered after %s", h.what, brief(now.Sub(h.since))), h.attrs...)
 			}

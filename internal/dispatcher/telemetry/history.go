@@ -43,7 +43,8 @@ type historySetting struct {
 type HistoryLimits struct {
 	// MaxBytes is the memory limit. Memory is allocated as hops arrive. A negative value turns the event history off.
 	MaxBytes int64
-	// Sample is the fraction of trouble-free events whose history is kept longer, at most 1. A negative value means none.
+	// When memory fills up, the History keeps events that failed or were slow, and a sample of the others. Sample is the fraction to keep,
+	// at most 1. A negative value means none.
 	Sample float64
 }
 
@@ -84,7 +85,7 @@ func (s *History) SetLimits(l HistoryLimits) {
 	}
 }
 
-// hop records the delivery attempt h. The parameter "known" caches the step's meter between calls.
+// hop records the delivery attempt h. "known" caches a pointer to the step's activity counters, to save a lookup on later calls.
 func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	slow := h.Leg == channel.ToStep && h.Halt == "" && !egress.FoundNoPlace(h.Result) && s.meters.of(h, known).add(h)
 	if s.set.Load().MaxBytes == 0 {

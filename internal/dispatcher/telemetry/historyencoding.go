@@ -146,7 +146,7 @@ type head struct {
 	namespace, source, id []byte
 }
 
-// renamed reports whether the reply has a different ID or source. The flag is in the first byte, so no decoding is needed.
+// renamed reports whether the step replied with a different event ID or source than it received. It reads only the hop's first byte.
 func (d decoder) renamed() bool { return d[0]&renamed != 0 }
 
 func (d decoder) head() (h head) {

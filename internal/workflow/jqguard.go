@@ -20,8 +20,8 @@ import (
 //	                           def _charged_keys: _charge($_meter; "each"; null; null) | keys; def keys: _charged_keys;
 //	                           _op(.a; .b) | keys
 //
-// New list items and new objects are charged too, so an expression cannot fill memory with many cheap steps. Builtins without a
-// known cost are rejected. So are names that start with "_", which are reserved for the generated code.
+// Each new list item and object also counts against the limits, so an expression cannot fill memory with many cheap steps. We reject
+// builtins whose cost is unknown, and names that start with "_", which are reserved for the generated code.
 
 const (
 	meterVariable = "$_meter"
@@ -66,8 +66,8 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	// Also compile an optimized variant, if there is anything to optimize. Every expensive operation uses the meter, so an expression that
-	// never does is cheap already.
+	// Compile a second, optimized version if that could help. Skip expressions that never use the meter variable: they contain no expensive
+	// operation.
 	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
@@ -99,7 +99,7 @@ func explain(err error, known []string) error {
 	return fmt.Errorf("is not jq: %w", err)
 }
 
-// rewriteAll rewrites a query, and puts the definitions that it then needs in front of it.
+// rewriteAll rewrites a query to count its own cost, and prepends the jq helper functions that the new code calls.
 func (g *guard) rewriteAll(query *gojq.Query) error {
 	g.definitions, g.hiding = map[string]string{}, map[string]string{}
 	eachNode(reflect.ValueOf(query), g.rewrite)
@@ -108,8 +108,8 @@ func (g *guard) rewriteAll(query *gojq.Query) error {
 		if !g.defined[function] {
 			return fmt.Errorf("jq has no function %s here%s", function, nearestBuiltin(function))
 		}
-		// The user defined this function, but may also call it where that definition is out of scope. Make such a call fail, because it
-		// could reach a builtin of the same name whose cost we do not count.
+		// A user-defined function may have the name of a builtin whose cost we do not count. A call outside the function's scope would
+		// reach that builtin. Prevent this with a top-level definition that raises an error.
 		n, _ := strconv.Atoi(arity)
 		g.hiding[function] = "def " + name + parameters("p", n) + `: error("` + function + ` is not defined here");`
 	}
@@ -238,8 +238,8 @@ func (g *guard) interpolation(s *gojq.String) {
 	*s = gojq.String{Queries: []*gojq.Query{charged}}
 }
 
-// format makes a jq format such as @json count against the limits, by registering the function that gojq calls for it. An empty name means
-// plain string interpolation.
+// format makes a jq format such as @json count against the limits. gojq implements @json by calling tojson, so we treat it as a call of
+// that function. An empty name means plain string interpolation.
 func (g *guard) format(name string) {
 	switch name {
 	case "", "@text":
@@ -296,8 +296,8 @@ func isScalar(q *gojq.Query) bool {
 	return t.Type == gojq.TermTypeString && t.Str.Queries == nil
 }
 
-// isConstant reports whether gojq evaluates q at compile time. The guard must have rewritten q already. Set inList if q is the inside of
-// [...], where "1, 2" is constant too.
+// isConstant reports whether q is a constant, which gojq builds once at compile time. Call it only after the guard has rewritten q. Set
+// inList if q is the content of a list, such as the "1, 2" in [1, 2].
 func isConstant(q *gojq.Query, inList bool) bool {
 	switch {
 	case q == nil:
@@ -308,7 +308,7 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	// A list is constant unless its content is a pipe, because guard.term has already appended "| charge" inside all other lists.
+	// guard.term has already rewritten every non-constant list to [... | charge]. So a list without a pipe is constant.
 	case q.Term.Array != nil:
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}
@@ -319,7 +319,7 @@ func isComputed(m *gojq.ObjectKeyVal) bool {
 	return m.KeyQuery != nil || m.KeyString != nil && m.KeyString.Queries != nil || strings.HasPrefix(m.Key, "$") || !isConstant(m.Val, false)
 }
 
-// charged returns "q | charge", which counts the named cost for each result of q. A nil or literal q is returned unchanged.
+// charged extends q so that each of its results counts the named cost against the limits. A nil or literal q is returned unchanged.
 func (g *guard) charged(q *gojq.Query, cost string) *gojq.Query {
 	if q == nil || isScalar(q) {
 		return q
@@ -365,7 +365,7 @@ func (g *guard) operator(q *gojq.Query) {
 	*q = gojq.Query{FuncDefs: q.FuncDefs, Term: call(name, q.Left, q.Right).Term}
 }
 
-// arithmetic returns jq code that charges for an operator and applies it to $l and $r.
+// arithmetic returns jq code that applies an operator to $l and $r, and counts the cost against the limits.
 func arithmetic(symbol string) string {
 	if native := map[string]string{"+": "_sum", "-": "_difference"}[symbol]; native != "" {
 		return native + "($_meter; $l; $r) | if . then . else $l " + symbol + " $r end"
@@ -373,9 +373,9 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns jq code that counts the cost of an assignment, to be put in front of it. The arguments are jq code too: paths lists
-// the targets, and places is the number of targets per value. To count copies as well, the caller must pipe each assigned value through
-// the snippet "placed".
+// assignment returns jq code to put before an assignment, to count its cost. Both arguments are jq code: paths yields the list of paths
+// assigned to, and places yields how many of them receive each value. Some assignments also copy the value. To count that, the caller must
+// pipe the value through the code in the variable "placed" below.
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }

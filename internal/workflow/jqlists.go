@@ -121,7 +121,7 @@ func (m *meter) tableOf(list []any) table {
 	return t
 }
 
-// slot returns the key under which t stores data, or the free key under which it would be inserted.
+// slot looks up data in the hash table t. It returns the key of the matching entry, or else the free key at which to insert data.
 func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
 	for h := hashOf(data); ; h++ {
 		if i, taken := t[h]; m.spend(2*weight, 0) != nil || !taken || gojq.Compare(list[i], data) == 0 {
@@ -152,7 +152,7 @@ func hashOf(data any) (h uint64) {
 	return h
 }
 
-// minus returns a - b for lists. For other types it only charges the cost and returns nil, leaving the subtraction to jq.
+// minus implements jq's a - b for lists. For other types it only counts the cost and returns nil, which tells jq to subtract.
 func (m *meter) minus(a, b any) any {
 	list, isList := a.([]any)
 	others, areList := b.([]any)
@@ -162,8 +162,8 @@ func (m *meter) minus(a, b any) any {
 	return slices.DeleteFunc(slices.Clone(list), func(item any) bool { return m.exceeded != nil || m.position(others, item) != nil })
 }
 
-// tails lets jq's + append in place, so that building a list or string in a loop does not copy it each time. It holds the buffers
-// that + has built, keyed by start address. Only unused capacity is written, so no existing value changes.
+// tails holds the buffers that jq's + has allocated, keyed by start address. A later + can append to a buffer's spare capacity, which
+// changes no existing value. So a loop that builds a list or string does not copy it in each iteration.
 type tails struct {
 	lists map[*any][]any
 	texts map[*byte][]byte
@@ -190,7 +190,8 @@ func (m *meter) plus(a, b any) any {
 	return unsafe.String(unsafe.SliceData(whole), len(whole)) // safe: these bytes are never written again
 }
 
-// extend concatenates a and b, in place if possible. It returns nil if m exceeds a limit. "each" is the element size in bytes.
+// extend returns a followed by b. If a is one of the known buffers and has spare capacity, it appends without copying a. The argument
+// "each" is the element size in bytes. The result is nil if m exceeds a limit.
 func extend[T any](m *meter, known *map[*T][]T, a, b []T, each int) []T {
 	const entryBytes = 96
 	whole, length := (*known)[&a[0]], len(a)+len(b)

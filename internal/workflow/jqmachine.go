@@ -43,7 +43,7 @@ var machineType, machineSlices = func() (t reflect.Type, indexes [][]int) {
 	return t, indexes
 }()
 
-// counting is a jq program that runs for 4*n steps on the input n.
+// counting is a busy loop in jq, used to check the machine's speed. For the input n, it runs 4*n instructions.
 var counting = func() *gojq.Code {
 	query, _ := gojq.Parse("range(.) | -. | empty")
 	code, _ := gojq.Compile(query)

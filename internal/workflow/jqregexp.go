@@ -23,8 +23,8 @@ type patterns map[[2]any]*jqPattern
 // jqPattern is a regular expression that is compiled on first use.
 type jqPattern struct {
 	pattern
-	// first finds the first match, and next finds later ones. A later search starts one byte early, so that ^ and \b can see what came
-	// before. So next skips that byte, and captures the real match as group 1.
+	// first returns the regexp for the first match, and next the regexp for later matches. A later search starts one byte early, because ^
+	// and \b depend on the previous byte. Its regexp skips that byte and captures the real match as group 1.
 	first, next func() (*regexp.Regexp, error)
 }
 
@@ -151,8 +151,8 @@ func (s *search) find() []int {
 	if err != nil { // s.next wraps the pattern in a group, which can exceed regexp's nesting limit
 		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
 	}
-	// Estimate the CPU cost for the worst case, in which every regexp instruction runs for every character. Eight instructions count as
-	// one jq step, and capture groups cost extra.
+	// Estimate the CPU cost in jq steps. Assume the worst case, in which every regexp instruction runs for every character. Eight regexp
+	// instructions cost one step, or more if there are many capture groups.
 	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
 	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // search short text as a string, which is much faster than a metered reader
 	if isShort {
@@ -270,7 +270,7 @@ func (s *search) pieces() gojq.Iter {
 	})
 }
 
-// replace appends one replacement for the current match to sub's output, preceded by the text since the previous match.
+// replace handles one match for jq's sub. It appends the unmatched text before the match to the output, and then the replacement.
 func (s *search) replace(by any) error {
 	before := s.text[s.after:s.found[0]]
 	text, isText := by.(string)
@@ -289,7 +289,7 @@ func (s *search) replace(by any) error {
 	return nil
 }
 
-// substituted yields the results of sub, once all matches are replaced.
+// substituted finishes jq's sub: it appends the text after the last match to each output, and yields the outputs.
 func (s *search) substituted() gojq.Iter {
 	if len(s.results) == 0 || s.meter.charge(copying(len(s.text)-s.after).times(len(s.results))) != nil {
 		return gojq.NewIter(s.text)

@@ -17,10 +17,10 @@ import (
 //	reduce .[] as $x ({}; .[$x.id] = $x)   updates the object in place, as long as nothing else refers to it
 //	map(select(.id | IN($ids[])))          lists the ids once, and looks each one up
 //
-// A shortcut handles only the common case. In any other case, such as an update with two results, the expression is evaluated
-// again from the start without shortcuts.
+// The optimized version handles only common cases. It aborts on others, such as a reduce body that yields two results. The
+// unoptimized version then runs from the start.
 
-// noShortcut is a sentinel that aborts the optimized code, so that the expression is evaluated again without shortcuts.
+// noShortcut aborts an optimized expression that meets a case it cannot handle. The unoptimized version then runs from the start.
 var noShortcut = new(Error)
 
 func (m *meter) leaveShortcuts() error {
@@ -57,8 +57,8 @@ var shortcuts = func() map[string]string {
 
 func inPlace(operator gojq.Operator) string { return "_inPlace" + strconv.Itoa(int(operator)) }
 
-// addShortcuts optimizes reduce and IN in a validated query, and reports whether it changed anything. own holds the functions
-// that the query defines.
+// addShortcuts rewrites the uses of jq's reduce and IN to run faster, and reports whether it changed any. The query must be valid. The set
+// "own" holds the functions that the user defined in it.
 func addShortcuts(query *gojq.Query, own map[string]bool, l *loading) bool {
 	s := shortening{own: own, loading: l, changing: map[string]bool{}}
 	s.visit(query, func(node any) {
@@ -113,8 +113,9 @@ func (s *shortening) reduce(t *gojq.Term) {
 	}}
 }
 
-// update rewrites q, the body of a jq reduce, to modify objects in place. Each stage of the pipeline must yield exactly one result, or jq
-// would backtrack and see a modified object. It sets *changes once any stage may modify an object.
+// update rewrites q, the body of a jq reduce, to modify objects in place instead of copying them. It sets *changes if it adds such a
+// modification. The new code aborts unless each stage of the pipeline yields exactly one result: for a second result, jq would need the
+// unmodified object.
 func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	if q == nil || isIdentity(q) {
 		return q
@@ -136,8 +137,8 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	case t.Type == gojq.TermTypeQuery:
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
-		// jq's select may discard this iteration, but a change made in place cannot be undone. So select must come before the first
-		// change.
+		// When select rejects its input, jq discards the earlier changes of this iteration. We cannot undo changes made in place, so we
+		// optimize select only if nothing has been changed yet.
 		return call("select", call("_whether", o, t.Func.Args[0]))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
 		*changes = true
@@ -209,8 +210,8 @@ func sourceOf(q *gojq.Query) string {
 // computed from.
 type candidateList struct{ source, candidates any }
 
-// listed returns the cached candidates for a call of jq's IN, which is identified by number. It returns nil unless they were computed from
-// the same source.
+// listed returns the cached list that a jq call such as IN($ids[]) searches. It returns nil if there is none, or if $ids has changed. The
+// argument "number" identifies the call, and "source" is the current value of $ids.
 func (m *meter) listed(number, source any) any {
 	if last := m.lookups.lists[number]; identical(last.source, source) {
 		return last.candidates
@@ -235,8 +236,8 @@ type owner struct {
 	visits int                    // number of nodes that release may still visit
 }
 
-// only returns the one value in results, and aborts the optimized code unless there is exactly one. The expression may store that value
-// anywhere, so its objects are no longer modified in place.
+// only returns the single result of a subexpression. For zero or several results, it aborts the optimized code. The expression may now keep
+// a second reference to the objects in that result, so we stop modifying them in place.
 func (o *owner) only(results []any) any {
 	const maxVisits = 4096
 	if len(results) != 1 {
@@ -252,7 +253,7 @@ func (o *owner) only(results []any) any {
 	return results[0]
 }
 
-// release marks the objects in data as no longer safe to modify in place. It stops early when o.visits reaches zero.
+// release marks the objects in data as unsafe to modify in place. It gives up after visiting o.visits nodes.
 func (o *owner) release(data any) {
 	if o.visits--; !isContainer(data) {
 		return
@@ -293,7 +294,7 @@ func (o *owner) own(members map[string]any) map[string]any {
 	return copied
 }
 
-// put implements jq's setpath in place, for paths that consist only of object keys. The result is invalid if the meter has an error.
+// put is jq's setpath, but modifies objects in place. It supports only object keys. Ignore the result if o.meter.exceeded is set.
 func (o *owner) put(data any, path []any, member any) any {
 	if len(path) == 0 {
 		return member

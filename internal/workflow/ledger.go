@@ -28,7 +28,7 @@ func (t *total) add(part total) {
 	*t = total{min(t.size+part.size, hugeTotal), min(t.memory+part.memory, hugeTotal), max(t.depth, part.depth+1)}
 }
 
-// weighing is one traversal that computes a value's size, memory and depth, using the ledger as a cache.
+// weighing is the state of measuring one value's size, memory and depth. It reuses the sizes cached in the ledger.
 type weighing struct {
 	*ledger
 	fresh    extent // combined size of the parts that were not cached
@@ -37,13 +37,13 @@ type weighing struct {
 	maxWork  int    // maximum for visits + compared
 }
 
-// largePart is the threshold for caching: a part's size is cached only if measuring it visited at least this many nodes.
+// largePart is how many nodes we must visit to measure a list or object before its size is worth caching.
 const largePart = 32
 
 func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
 
-// weigh measures the size of data, and caches the result if data is large. The result visits is the cost of measuring it again, in nodes:
-// 1 if cached. Passing an earlier version of data as before saves work.
+// weigh measures data, and caches the size if data is large. It also returns how many nodes a second measurement would visit, which is 1
+// for cached data. The optional argument "before" is an earlier version of data, whose cached sizes can be reused.
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
 	id, matters := identityOf(data)
@@ -91,8 +91,8 @@ func (w *weighing) weighParts(data, before any, depth int) (t total, visits int)
 	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, visits
 }
 
-// weighChanges measures data by adjusting the cached size of the given earlier version. That works only if few items changed, or
-// items were added. In other cases weighChanges returns the zero total.
+// weighChanges is a fast way to measure a modified list or object: it takes the cached size of the earlier version and adds the
+// differences. It returns the zero total if that is not possible, for example if items were removed or many have changed.
 func (w *weighing) weighChanges(data, before any, depth int) total {
 	const maxChanges = 8
 	list, oldList, members, oldMembers := items(data), items(before), object(data), object(before)
@@ -129,8 +129,8 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	own.addOwn(data)
 	oldOwn.addOwn(before)
 	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
-	// Items that the earlier version also had count as only one byte of growth each. The new version nearly always replaces the earlier
-	// one, so they rarely make the run larger.
+	// Estimate how much the run has grown. The new list or object nearly always replaces the old one, so count only one byte for each item
+	// that was already there.
 	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)
@@ -147,9 +147,11 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	return t
 }
 
-// hold wraps data in a value for the run to store, after checking the size limits. Data that is referenced several times counts once, so
-// the value may still be too large as JSON; see checkWhole. Pass an earlier version of data as before, if there is one, and a name for
-// errors as what. As a side effect, any of the run's values may have its data copied, to free memory.
+// hold checks data against the size limits, and wraps it in a value that the run can store. Data that is referenced several times counts
+// once, so the value may still be too large as JSON; see checkWhole. To free memory, hold may replace the data of any of the run's values
+// by a copy.
+//
+// The optional argument "before" is an earlier version of data, which speeds up measuring. "what" names the data in errors.
 func (at *activation) hold(data, before any, what string) (*value, error) {
 	if err := at.checkGrowth(); err != nil {
 		return nil, err
@@ -175,8 +177,8 @@ func (at *activation) hold(data, before any, what string) (*value, error) {
 	return v, at.meter.spend(w.visits/2+w.compared/32, 0)
 }
 
-// keep wraps data in a value, and fails if the data is too large to serialize. Unlike Run.hold, it counts shared data each time it occurs,
-// as JSON would repeat it.
+// keep wraps data in a value, and fails if the data is too large to encode as JSON. Unlike activation.hold, it counts data that is
+// referenced twice as two copies, because the JSON would contain it twice.
 func (r *Run) keep(data any, what string) (*value, error) {
 	v, err := newValue(data, what)
 	if err != nil {
@@ -226,8 +228,8 @@ func (r *Run) checkSize() error {
 	return TooLarge("the data of the run")
 }
 
-// takeCensus measures from scratch all the run's values, plus any given values that are not nil. It returns the cost of doing so,
-// in steps.
+// takeCensus discards the cached sizes, and measures all the run's values and any extra ones given. If copies is set, it also replaces
+// their data by deep copies. It returns the CPU cost, in jq steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.ledger = ledger{}
 	c, w := census{copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
@@ -236,7 +238,7 @@ func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.eachValue(func(v *value) {
 		before := c.size()
 		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
-		// A loop's outputs are wrapped in a list, whose nesting depth is checked later. Start at -1 to ignore that extra level here.
+		// Start at depth -1 to allow one extra level of nesting, for the list that collects a loop's outputs. Its depth is checked later.
 		t, _ := w.weigh(v.data, nil, -1)
 		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
 			c.bytes += v.size - (c.size() - before)

@@ -8,7 +8,7 @@ const (
 	MaxDefinition = 256 << 10
 	// MaxData is the maximum size in bytes of all data that a run holds at once, and therefore of each input and response.
 	MaxData = 4 << 20
-	// MaxCalls is the maximum number of effects that a run may have in flight.
+	// MaxCalls is the maximum number of requests and outgoing events that a run may have in flight.
 	MaxCalls = 64
 	// MaxLife is how long a run may last.
 	MaxLife = 366 * 24 * time.Hour
@@ -31,7 +31,7 @@ const (
 	operationSteps = 2_000_000
 	operationBytes = 64 << 20
 
-	// briefSteps is the step limit for one schema validation, or for one expression in a call's credentials.
+	// briefSteps is the CPU limit, in jq steps, for one schema validation or for one expression in a call's credentials.
 	briefSteps = 5_000_000
 	// patternBytes limits the memory for parsing a regular expression, and for one search.
 	patternBytes = 32 << 20

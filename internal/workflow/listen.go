@@ -14,15 +14,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// An event is matched to a listen task by a name that both sides compute independently: a hash of the filter and the correlation
-// values (correlate.from for the event, correlate.expect for the run). A filter therefore cannot use any other data of the run.
+// To match an event to a listening run, we compute a name for each and compare them. The name is a hash of the filter and the correlation
+// values: correlate.from for the event, correlate.expect for the run. So a filter cannot use any other data of the run.
 //
-// Numbers are hashed as strings, because attributes are strings. A non-canonical number such as 7.0 yields two names. The "usual"
-// name uses the canonical form, so that equal numbers match. The "written" name keeps the original spelling, and is the only name
-// that earlier releases know.
+// Numbers are hashed as strings, because attributes are strings. Since 7.0 should match 7, it gets two names: the "usual" name hashes "7",
+// and the "written" name hashes "7.0". Earlier releases know only the written name.
 
-// Filter selects the events for a listen task, as far as that is possible without knowing the run. It is immutable and safe for concurrent
-// use.
+// Filter is the event filter of a listen task. It holds only the conditions that are the same for all runs, such as the event type. It is
+// immutable and safe for concurrent use.
 type Filter struct {
 	// Text is the filter as JSON, for CompileFilter.
 	Text string
@@ -115,8 +114,8 @@ func (c *compiler) eventExpression(n node) *expression {
 // Correlates reports whether the filter routes each event to specific runs, rather than to all listening runs.
 func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
-// Names returns the keys (Wait.Name) under which runs may be waiting for event, the canonical one first. It returns nil if the
-// event does not match the filter or an expression fails. gate and giveWay work like Run.Gate and Run.GiveWay.
+// Names returns the keys (Wait.Name) by which to find the runs that wait for event. A correlation value such as 7.0 gives two keys: first
+// for 7, then for 7.0. The result is nil if the event does not match or an expression fails. For gate and giveWay, see Run.
 func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {
 	for name, text := range f.Attributes {
 		if event.Attributes[name] != text {
@@ -243,8 +242,8 @@ func (c *compiler) listenTask(task node) body {
 	return t
 }
 
-// resume waits for the listen task's events. The frame's Items has one key per awaited event. When an event arrives, it goes into Outputs
-// and its key is set to nil.
+// resume waits for the listen task's events. In the task's saved state, Items lists the Wait.Name of each awaited event. When an event
+// arrives, resume stores it in Outputs and sets its entry in Items to nil.
 func (t listenTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {

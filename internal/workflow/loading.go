@@ -2,8 +2,8 @@ package workflow
 
 import "fmt"
 
-// These limits bound the work of compiling a definition. Limiting its size is not enough: a reusable part is compiled at every
-// reference, and ten bytes of jq or regexp can expand to thousands. No limit depends on time, so all processes agree on validity.
+// These limits bound the work of compiling a definition. Even a short one can be expensive: a reusable part is compiled at every reference,
+// and ten bytes of jq or regexp can expand to thousands. We use no timeout, so all processes accept the same definitions.
 const (
 	// maxProgram bounds the memory of a compiled definition, in bytes.
 	maxProgram  = 48 << 20
@@ -20,8 +20,8 @@ type loading struct {
 // abandoned is the panic value that aborts a compilation, even from inside a library. compiler.guarded recovers it.
 type abandoned struct{ why string }
 
-// spend counts c against the limits for compiling a workflow. Call it before doing the work. If a limit is exceeded, it aborts the
-// compilation with panic(abandoned{...}).
+// spend adds c to the cost of the compilation. Call it before doing the work. If the total exceeds a limit, spend aborts the compilation
+// with a panic, which compiler.guarded recovers.
 func (l *loading) spend(c cost) {
 	switch l.spent = l.spent.plus(c); {
 	case l.spent.bytes > maxProgram:

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// login is an authentication policy. The zero value means no authentication.
+// login describes how a call authenticates. The zero value means no authentication.
 type login struct {
 	kind string // basic, bearer, oauth2 or oidc
 	// fields holds the login's settings, keyed by dotted paths such as client.id. If secret is set, they are read from that secret.
@@ -87,7 +87,7 @@ func basic(username, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(username+":"+password))
 }
 
-// fieldsOf evaluates the fields of a login to strings. List items are joined with spaces.
+// fieldsOf evaluates the authentication settings in l to strings. List items are joined with spaces.
 func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 	if l.secret != "" {
 		return r.fieldsInSecret(l)
@@ -147,8 +147,8 @@ func (r *resolution) fieldsInSecret(l login) (_ map[string]string, err error) {
 // keyAsName is a length in bytes. A username at least this long is assumed to be an API key, and is masked.
 const keyAsName = 20
 
-// isCredential reports whether a login field is confidential and must be masked. Names, URLs and scopes are not masked, because
-// words such as "orders" also occur in normal responses, which masking would corrupt.
+// isCredential reports whether an authentication setting is confidential, and must be masked in responses. Names, URLs and scopes are not:
+// masking a common word such as "orders" would corrupt normal responses.
 func isCredential(path, text string) bool {
 	return path == "password" || path == "token" || path == "client.secret" || path == "username" && len(text) >= keyAsName
 }

@@ -22,8 +22,8 @@ type Mask struct {
 // secretForm is one way to write a secret.
 type secretForm struct {
 	text string
-	// unescaped lists what the secret may look like in a response whose URL and HTML escapes have been decoded. Only the secret's plain
-	// form has this list.
+	// unescaped lists the strings to search for after decoding a response's URL and HTML escapes. It is set only in the secretForm that
+	// holds the original secret.
 	unescaped []string
 }
 
@@ -112,8 +112,8 @@ func (m *Mask) Text(text string) string {
 	return text
 }
 
-// hideEscaped masks the parts of the text that equal the secret once unescaped. It is needed because libraries differ in which
-// bytes they escape.
+// hideEscaped masks a secret that appears URL- or HTML-escaped in text. Libraries differ in which bytes they escape, so it searches the
+// unescaped copy of text, and masks the corresponding ranges of the original.
 func hideEscaped(text, unescaped, secret string) string {
 	read := 0 // current offset in unescaped
 	skipTo := func(end int) {

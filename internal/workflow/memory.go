@@ -73,12 +73,12 @@ func tokenLength(text []byte) (length int) {
 
 // MemoryOf estimates the bytes that an input, a response or a saved run uses once decoded. The encoded text is not counted.
 func MemoryOf(text []byte) int {
-	// Cap the estimate, because JSON that would need more memory is rejected before it is decoded.
+	// JSON with too many values is rejected before decoding, so the decoded values never need more memory than this.
 	const maxMemory = MaxData / nodeSize * 352
 	return max(min(surveyJSON(text).memory, maxMemory+len(text)), 2*len(text))
 }
 
-// frameBytes is the estimated memory of a frame, including its error or effect.
+// frameBytes is the estimated memory of one task's saved progress, including its error or pending call.
 const frameBytes = 512
 
 // Memory estimates the bytes that the run holds. It leaves out the first MiB of the Program, because many runs share one Program.
@@ -103,8 +103,8 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-// valueMemory estimates the memory of the run's values and the given values. A total size above MaxData means that shared data was counted
-// more than once, so the last full measurement is returned instead.
+// valueMemory estimates the memory of the run's values and any extra ones given, by adding them up. A run may not exceed MaxData, so a
+// larger sum of sizes must have counted shared data repeatedly. In that case it uses the last exact measurement.
 func (r *Run) valueMemory(others ...*value) int {
 	size, memory := 0, 0
 	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
@@ -127,13 +127,13 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter counts an expression's result as memory of the run. The argument is how many bytes the result may keep from being freed.
+// enter adds to the run's memory estimate after an expression. Pass the bytes that the result may keep from being garbage collected.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }
 
-// tidy frees large strings and lists that are kept alive only by a slice of them. It does so by copying the run's values and the given
-// values. It skips the copy unless the waste may exceed the data's own memory by slack bytes.
+// tidy frees wasted memory: a small slice can keep a large string or list alive. It replaces the run's values, and any extra ones given, by
+// deep copies. It does so only if the run may be retaining more than twice the memory that it needs, plus slack bytes.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return

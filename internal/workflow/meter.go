@@ -8,8 +8,8 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// Gate is a semaphore that limits how many runs use a lot of memory at once. The memory cannot be reserved up front, because a
-// run discovers its needs only midway. A nil Gate sets no limit. A run that holds the Gate must wait for nothing except the CPU.
+// Gate is a semaphore that limits how many runs use a lot of memory at once. A run acquires it in mid-computation, because it cannot know
+// its needs in advance. While holding it, a run must not block on anything but the CPU. A nil Gate sets no limit.
 type Gate chan struct{}
 
 // GiveWay yields the CPU to other runs, and returns when the calling computation may continue. If it returns false, the
@@ -18,24 +18,23 @@ type GiveWay func(Pause) (goOn bool)
 
 // Pause describes a computation that is yielding the CPU.
 type Pause struct {
-	// Memory estimates the bytes that the paused computation uses. It omits what was allocated under the Gate, the semaphore for runs that
-	// need much memory.
+	// Memory estimates the bytes that the paused computation uses. It stops growing once the run acquires the Gate, a semaphore that limits
+	// memory-hungry runs separately.
 	Memory int
-	// Await is set if the computation needs the Gate, the semaphore for runs that use much memory. It must then be called during the
-	// pause, and blocks until the Gate is acquired.
+	// Await, if not nil, must be called during the pause. It blocks until the run acquires the Gate, the semaphore for memory-hungry runs.
 	Await func()
-	// HasGate is set if the computation will resume holding the Gate, the semaphore for runs that need much memory. Never make such a
-	// computation wait for memory.
+	// HasGate is set if the run holds the Gate semaphore, or will after Await. Do not make this run wait for free memory, because other
+	// runs may be waiting for it to release the Gate.
 	HasGate bool
 }
 
 const (
-	// timeSlice is how long a computation runs before it yields. The clock is read every clockSteps steps.
+	// timeSlice is how long a run computes before it yields the CPU. We check the clock every clockSteps jq instructions.
 	timeSlice  = 50 * time.Millisecond
 	clockSteps = 64
 	// lightBytes is how much memory a run may use freely. Beyond that it must acquire the Gate, a semaphore for large runs.
 	lightBytes = 32 << 20
-	// writingCopies is the memory needed to encode a value as JSON, as a multiple of the value's own memory.
+	// writingCopies is a factor: encoding a value as JSON takes this many times the value's own memory.
 	writingCopies = 3
 )
 
@@ -44,7 +43,7 @@ const (
 type meter struct {
 	context.Context
 	clock func() time.Time
-	// run is the run being metered, or nil. Without a run, the meter applies lower limits and never yields the CPU.
+	// run is the run whose work is counted. If it is nil, the meter applies lower limits and never yields the CPU.
 	run *Run
 
 	steps    int
@@ -86,7 +85,8 @@ func (m *meter) spend(steps, bytes int) error {
 	return m.exceeded
 }
 
-// charge is like spend, but also enforces the limits for a single uninterruptible operation.
+// charge counts the cost of one jq function or operator before it runs. These cannot be interrupted, so unlike spend, charge also limits
+// the cost of each single call.
 func (m *meter) charge(c cost) error {
 	switch {
 	case c.bytes+c.scratch > operationBytes:
@@ -124,8 +124,8 @@ func (m *meter) checkLimits() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice yields the CPU at the end of a time slice. It also stops a run whose jq instructions are few but very slow, as when each hashes
-// a huge key. An overloaded machine looks the same, so it first checks that ordinary instructions still run fast.
+// endSlice yields the CPU at the end of a time slice. It also fails a run that has used much time for few jq instructions, for example by
+// hashing a huge key again and again. The cause could also be an overloaded machine, so a short benchmark rules that out first.
 func (m *meter) endSlice() {
 	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
 	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {

@@ -17,14 +17,14 @@ type Move struct {
 	// Renames maps old task names to new ones. Either name may be a task path.
 	Renames map[string]string `json:"renames,omitempty"`
 	// Waiting is true when migrating a waiting run, and false for a failed run. A waiting run keeps the deadlines of its sleeps, timeouts
-	// and callbacks. Its pending calls are resent unchanged, if their definition is the same.
+	// and callbacks. If the new definition leaves a pending call unchanged, the same request is sent again.
 	Waiting bool `json:"waiting,omitempty"`
 }
 
-// MoveTo migrates the run to the definition p. Tasks are matched by their own names and the names of their enclosing tasks. A
-// task that has changed is restarted, unless it already has a result or its nested tasks are in progress.
+// MoveTo migrates the run to the definition p. An old task matches a new one if it and its enclosing tasks have the same names. A changed
+// task is restarted, unless it already has a result or its nested tasks are in progress.
 //
-// On error the run is unchanged. On success its Effects become invalid, and the next Advance returns new Effects with the same keys.
+// On error the run is unchanged. On success, discard the run's Effects: the next Advance returns new ones with the same keys.
 func (r *Run) MoveTo(p *Program, how Move) error {
 	if p.Text != r.program.Text {
 		m, root := mover{how, sameField(object(r.program.definition)["use"], object(p.definition)["use"], "authentications")}, r.state.Root.forMove()
@@ -37,7 +37,7 @@ func (r *Run) MoveTo(p *Program, how Move) error {
 	return nil
 }
 
-// MovedAt returns when the run's latest migration was requested, to the millisecond. Any request that is not newer is obsolete.
+// MovedAt returns when the run's latest migration was requested, to the millisecond. Ignore migration requests up to that time.
 func (r *Run) MovedAt() time.Time { return r.state.Moved.time() }
 
 // Program returns the run's current definition.
@@ -94,7 +94,7 @@ func (p *Program) RenamedPaths(to *Program, how Move) map[string]string {
 	return paths
 }
 
-// forMove returns a copy of f and its children for a migration. It omits pending effects, which were built from the old definition.
+// forMove copies f and its children for a migration. It drops pending calls, because they were built from the old definition.
 func (f *frame) forMove() *frame {
 	c := *f
 	c.Children, c.effect, c.clock, c.Unsure = slices.Clone(f.Children), nil, nil, f.Unsure || f.effect != nil
@@ -118,8 +118,8 @@ func (l list) index(name string) int {
 	return slices.IndexFunc(l, func(t *task) bool { return t.name == name })
 }
 
-// find returns the index that the old task (was) has in the new definition's list, or -1. It follows m.Renames, except for a rename to a
-// name that the old list already has.
+// find returns the index of an old task in the new definition's task list, or -1. It applies m.Renames, but ignores a rename from a to b if
+// the old list already has a task b.
 func (m Move) find(was *task, from, to list) int {
 	if name := cmp.Or(m.Renames[was.path], m.Renames[was.name]); name != "" {
 		if at := slices.IndexFunc(to, func(t *task) bool { return t.name == name || t.path == name }); at >= 0 && from.index(to[at].name) < 0 {
@@ -150,7 +150,7 @@ func (m mover) position(f *frame, was *task, from, to list) (int, error) {
 	return at, nil
 }
 
-// list migrates f from the old task list to the new one.
+// list migrates f, a run's progress through a task list, from the old version of the list to the new one.
 func (m mover) list(f *frame, from, to list) (err error) {
 	switch {
 	case f.At >= len(from):
@@ -203,7 +203,7 @@ func (m mover) task(f *frame, from, to *task) error {
 	return nil
 }
 
-// restart resets f so that its task starts again. It keeps the input, and the fields that Effect.Key is built from.
+// restart resets f so that its task starts again, with the same input and the same idempotency keys for its calls.
 func (f *frame) restart() {
 	*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, FormerName: f.FormerName, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
 }
@@ -252,8 +252,8 @@ func tasksWithin(t *task, f *frame) list {
 	return nil
 }
 
-// branches reorders a fork's saved branches to match the new definition. A branch's index is part of the keys that identify its calls.
-// Those keys must not change, so the old index is kept in Round.
+// branches reorders a fork's saved branches to match the new definition. Each branch keeps its old index in frame.Round, because that index
+// is part of the idempotency keys of its calls.
 func (m mover) branches(f *frame, from, to list, compete bool) error {
 	moved := make([]*frame, len(to))
 	for i, branch := range f.Children {

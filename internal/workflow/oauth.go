@@ -101,7 +101,7 @@ func (c *client) authorization() string {
 // NeedsToken reports whether UseToken must be called before Apply.
 func (a *Access) NeedsToken() bool { return a.client != nil }
 
-// Identity returns a hash of the credentials. Two requests that authenticate as the same caller get the same hash.
+// Identity returns a hash of the credentials, to tell whether two requests authenticate as the same user or client.
 func (a *Access) Identity() [sha256.Size]byte {
 	who := cmp.Or(a.client, new(client))
 	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q", who.fields, who.discovery, a.ownAuthorization()))
@@ -195,7 +195,7 @@ func (c *client) issuerOf(token string) (issuer string, known bool) {
 	return *c.issuer, true
 }
 
-// lists reports whether issuer is in the login's "issuers" field.
+// lists reports whether the authentication policy names issuer in its "issuers" field.
 func (c *client) lists(issuer string) bool {
 	return slices.ContainsFunc(strings.Fields(c.fields["issuers"]), func(listed string) bool {
 		return strings.TrimSuffix(listed, "/") == strings.TrimSuffix(issuer, "/")

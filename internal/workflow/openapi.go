@@ -72,8 +72,8 @@ type Document struct {
 	memory int
 }
 
-// maxDocumentNodes limits the YAML nodes of an OpenAPI document, as estimated before parsing. It is about twice the number of
-// nodes in a document of MaxData bytes.
+// maxDocumentNodes limits the estimated number of YAML nodes in an OpenAPI document, which we check before parsing. A document of MaxData
+// bytes has about half as many nodes.
 const maxDocumentNodes = 700_000
 
 // MemoryToParse returns about how many bytes ParseDocument needs for a text.
@@ -81,7 +81,7 @@ func MemoryToParse(text []byte) int {
 	if json.Valid(text) {
 		return MemoryOf(text)
 	}
-	// Count both the YAML nodes and the data decoded from them. At worst, the data has one object for every three nodes.
+	// Parsing needs memory for the YAML nodes and for the decoded data. In the worst case, every three nodes ({a: b}) become one map.
 	return 2*len(text) + (yamlNodeBytes+objectBytes(1)/3)*min(yamlNodes(text), maxDocumentNodes)
 }
 

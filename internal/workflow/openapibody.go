@@ -36,8 +36,8 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 	return r.setBody(body)
 }
 
-// chooseType picks a content type among those that the operation accepts (offered), sets it on r, and returns it. A type that r already
-// has is kept; the result is then its match in offered, or "".
+// chooseType sets r's content type to one of the offered types, which the operation accepts, and returns it. If r already has a content
+// type, chooseType leaves it alone and returns the offered type that covers it (such as image/*), or "".
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)

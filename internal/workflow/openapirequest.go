@@ -14,7 +14,8 @@ type operationCall struct {
 	references
 
 	method, path string
-	// levels holds the operation, its path item, and the target of the path item's $ref. Earlier entries override later ones.
+	// levels holds the OpenAPI objects that can define the call's settings, highest priority first: the operation, its path item, and the
+	// object that the path item's $ref points to.
 	levels [3]map[string]any
 }
 

@@ -65,7 +65,7 @@ func (s style) write(to *form, name string, data any, escape func(string) string
 	own, joins := to.fields[first:], isComposite(data) && !s.explode && s.name != "deepObject"
 	var texts []string
 	for i, f := range own {
-		// Reject an item that contains the delimiter. A comma is fine, because it is escaped inside items but not between them.
+		// The server would split an item that contains the delimiter. Commas are safe: we send "%2C" inside items and "," between them.
 		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) {
 			return validationError("an item of the parameter %s has %q in it, which separates its items", name, s.delimiter)
 		}

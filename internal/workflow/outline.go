@@ -56,8 +56,8 @@ func (p *Program) Outline() []Outlined {
 	return all
 }
 
-// TargetsOf returns the targets and nested workflows that the task at path may call. For a function call, it returns the targets
-// of all functions.
+// TargetsOf returns the names of the services and workflows that the task at path may call. If the task calls a reusable function, the
+// result covers all of the workflow's functions, not just that one.
 func (p *Program) TargetsOf(path string) (names []string) {
 	for _, t := range p.tasks {
 		if t.path != path {
@@ -118,8 +118,8 @@ func pathOf(route []listed) string {
 		case m.list == "catch.do":
 			names = append(names, "catch")
 		case m.name == "", m.list == "try" && m.name == "catch":
-			// An empty name, or a task named "catch" inside a try, would make the path ambiguous, so add a ~. No real name can look the
-			// same, because a ~ in a name is escaped as ~0.
+			// Prefix ~ to names that would make the path ambiguous: "t/catch" could be the catch clause of t, or a task named "catch". The
+			// result cannot collide with a real name, in which ~ is escaped as ~0.
 			m.name = "~" + m.name
 		}
 		names = append(names, m.name)

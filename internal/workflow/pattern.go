@@ -15,7 +15,7 @@ const maxPattern = 100_000
 // pattern holds the estimated cost of a regular expression that is not compiled yet. A short expression can be expensive:
 // (?:text){1000} expands to 1,000 copies of text.
 type pattern struct {
-	// runnable is the text to compile.
+	// runnable is the expression to give to the regexp package. It may have a prefix that saves memory; see loading.pattern.
 	runnable string
 	// size is an upper bound on the number of instructions, and groups is the number of capture groups.
 	size, groups int
@@ -75,8 +75,8 @@ func (l *loading) pattern(flags, text string) (pattern, error) {
 	if p.size > maxPattern || p.matchingBytes() > patternBytes {
 		return pattern{}, errors.New(tooLarge)
 	}
-	// For a pattern that starts with ^, Go builds a character table per instruction, so ^\pL{1,400}$ takes megabytes. Prepending
-	// an empty group avoids the tables without changing the meaning.
+	// Go speeds up a pattern that starts with ^ by building a character table per instruction. For ^\pL{1,400}$, those take megabytes. If
+	// they would be large, prepend an empty group, which disables the optimization but matches the same text.
 	const maxTables = 16 << 10
 	tables := 16 * p.size * runes
 	if tables > maxTables {
@@ -133,7 +133,7 @@ type compiledPattern struct {
 // String returns the regular expression as it was written.
 func (p *compiledPattern) String() string { return p.text }
 
-// matches reports whether text matches, and charges the work to m. The result is invalid if m has exceeded a limit.
+// matches reports whether text matches, and counts the work against m's CPU limit. Ignore the result if m has exceeded a limit.
 func (p *compiledPattern) matches(text string, m *meter) bool {
 	const short = 1 << 16 // a match of up to this much work takes a millisecond at most, so it need not be interruptible
 	if work := p.size * len(text); work <= short {
@@ -142,11 +142,11 @@ func (p *compiledPattern) matches(text string, m *meter) bool {
 	return p.MatchReader(&meteredText{rest: text, size: p.size, meter: m})
 }
 
-// matchesPerStep is how much regexp work (instructions times input bytes) counts as one jq instruction against the CPU limit. It is large
-// because most regexp instructions are idle for any one byte.
+// matchesPerStep converts regexp work to jq steps, the unit of the CPU limit. A search costs (regexp instructions * input bytes) /
+// matchesPerStep. The divisor is large because few of the instructions run for any one byte.
 const matchesPerStep = 64
 
-// meteredText is an io.RuneReader that charges a meter as it is read, and returns EOF early once a limit is exceeded.
+// meteredText makes a regexp search interruptible. It is an io.RuneReader that returns EOF early once the meter's limit is exceeded.
 type meteredText struct {
 	rest       string
 	size, owed int

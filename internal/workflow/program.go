@@ -24,26 +24,26 @@ type Program struct {
 	Env map[string]any
 	// Emits lists the emit tasks, which need a Broker. Targets lists the calls that name their destination instead of giving a URL.
 	Emits, Targets []Place
-	// Listens lists the listen tasks, which need a Broker. Filters has their event filters. Flows lists the workflows that "run" tasks
-	// start. These are in the same namespace, and a call's target is the workflow's name.
+	// Listens lists the listen tasks, which need a Broker, and Filters has their event filters. Flows lists the workflows that "run" tasks
+	// start. They are in this workflow's namespace, and are called with their name as the Effect.Target.
 	Listens, Flows []Place
 	Filters        []*Filter
-	// FlowVersions holds the workflow version that each "run" task asks for, in the same order as Flows.
+	// FlowVersions[i] is the version of the workflow Flows[i] that its "run" task asks for.
 	FlowVersions []Place
 	// Literals locates strings that seem to embed an expression but are used verbatim.
 	Literals []Place
 	// BadPatterns locates event filter values that look like regular expressions but do not compile. Each Name holds the reason.
 	BadPatterns []Place
-	// ErrorComparisons locates expressions that compare an error type with a serverlessworkflow.io URL. See OtherErrorDomain.
+	// ErrorComparisons locates expressions that expect error types under serverlessworkflow.io. Sidestep's errors use another domain.
 	ErrorComparisons []Place
 	// CatchTraps locates catches that are probably mistakes. Each Name holds the reason and a fix. Only Parse and FromYAML set it.
 	CatchTraps []Place
 	// EnvTraps lists warnings about durations and URLs that a $env value makes invalid. Place.Name has the reason.
 	EnvTraps []Place
-	// Slips locates other values that are valid but probably mistakes. Each Name holds the reason and a fix.
+	// Slips holds the remaining warnings about values that are valid but probably mistakes. Place.Name has the reason and a fix.
 	Slips []Place
-	// IfUnrepeatable maps a call's target to a warning that a catch retries the call. Show the warning only if that target must not be
-	// called twice, which is configured outside the definition.
+	// IfUnrepeatable holds warnings about catches that retry a call, keyed by the call's target. A warning applies only if its target must
+	// not be called twice. That is configured outside the definition, so the caller must check it.
 	IfUnrepeatable map[string]Place
 
 	root       *task

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// A File is data that a run passes on without reading it. Expressions see only a reference to it:
+// A run can pass data from one call to another without reading it. Such data is a File, and expressions see only a reference:
 //
 //	{sidestepReference: ID, size, contentType, sha256}
 //
@@ -43,7 +43,7 @@ type File struct {
 	Shared bool `json:"shared,omitempty"`
 	// LinkedUntil is when the file's last signed URL expires.
 	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
-	// Data holds the content itself if the run has no FileStore, as in a test. Such a run is never saved.
+	// Data holds the file's content when there is no FileStore, as in a test. It is not serialized, because those runs are never saved.
 	Data []byte `json:"-"`
 }
 
@@ -78,8 +78,8 @@ func KeepsInput(text string) bool {
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
 
-// keep reports whether the KeepKey setting n asks to pass data by reference. The node form is the matching "output" or "read" field.
-// Setting that to "raw" asks for the opposite, and is reported as a problem.
+// keep reports whether n, a KeepKey metadata entry, asks to pass data by reference. The argument "form" is the "output" or "read" field for
+// the same data. Its value "raw" asks for the data itself, so keep reports a problem if both are set.
 func (c *compiler) keep(n, form node) bool {
 	if n.oneOf("reference") != "" && form.data == "raw" {
 		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)
@@ -88,7 +88,7 @@ func (c *compiler) keep(n, form node) bool {
 	return n.given
 }
 
-// Files returns the run's files, so that the caller can keep them from expiring in the store.
+// Files returns the stored data that the run refers to. The caller must keep that data from expiring.
 func (r *Run) Files() []*File { return r.state.Files }
 
 // FilesIn returns the files of a saved run. It reads only the beginning, where Save has put them.
@@ -109,8 +109,8 @@ func FilesIn(saved io.Reader) (files []*File, _ error) {
 	return files, nil
 }
 
-// WantsAnswer reports whether the run needs the named late answer inline (data) or stored as a File. If no task is waiting for it yet, the
-// run cannot tell, and both may be true.
+// WantsAnswer tells the caller how to deliver the body of the named callback: inline as data, or stored as a File. If no task is waiting
+// for the callback yet, both results may be true.
 func (r *Run) WantsAnswer(name string) (data, file bool) {
 	data, file = true, r.program.keeps
 	r.state.Root.walk(func(f *frame) {
@@ -154,7 +154,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	return nil
 }
 
-// readMail puts the late answer l in the form that its task wants: a File registered with the run, or inline data.
+// readMail prepares the body of a callback for the task that waits for it, either as a File of the run or as inline data.
 func (r *Run) readMail(l *Mail, p *promise) error {
 	switch f := l.File; {
 	case p.Keeps && l.Choice == nil && l.Failure == nil:
@@ -214,7 +214,7 @@ func (r *Run) filesOf(data any, depth int) fileSet {
 	return set
 }
 
-// deepestReference is the maximum depth of a file reference in a call's arguments: parameters.body.FIELD[].content.
+// deepestReference is how deep to search a call's arguments for file references. The deepest is parameters.body.FIELD[].content.
 const deepestReference = 5
 
 func (s fileSet) isReference(data any) bool { return s != nil && isReference(data) }

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Refusal is the HTTP error response that caused an Error. A workflow can read it only inside a catch. Earlier releases ignore it when
-// they load a saved run.
+// Refusal is the HTTP error response that caused an Error. A workflow can read it only inside a catch. It is saved with the run, in a field
+// that earlier releases ignore.
 type Refusal struct {
 	Body   string            `json:"body,omitempty"`
 	Header map[string]string `json:"header,omitempty"`

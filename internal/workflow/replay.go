@@ -72,8 +72,8 @@ func (p *Replayer) Replay(data []byte) error {
 // HasUnseenMail reports whether the run has received late answers or events that are not in the replayed recording.
 func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
 
-// Resume switches the run from replaying to running live, with recording on. The timeouts of pending calls start out paused. The run gets
-// back the late answers and events that were withheld because the recording lacked them.
+// Resume ends the replay, so that the run continues live and records its inputs again. It pauses the timeouts of pending calls. Callbacks
+// and events that were not in the recording were hidden during the replay; Resume now hands them to the run.
 func (p *Replayer) Resume() {
 	r := p.Run
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
@@ -118,8 +118,8 @@ func (p *Replayer) advance() {
 	}
 }
 
-// replaceMail makes a replay see the same late answers and events as the original run. It swaps the run's unprocessed ones for the
-// recorded ones. Any that the recording lacks are set aside in tape.unseen.
+// replaceMail replaces the run's unprocessed callbacks and events by the recorded ones, so that the replay sees what the original run saw.
+// Callbacks and events that are not in the recording wait in tape.unseen until the replay ends.
 func (p *Replayer) replaceMail() {
 	r, t := p.Run, &p.Run.tape
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
@@ -162,7 +162,7 @@ func (p *Replayer) outcome() Outcome {
 	return o
 }
 
-// number reads a varint. Once the tape is found corrupt it returns 0, which terminates every loop that reads a list.
+// number reads a varint from the recording. After any corrupt data it always returns 0, so that the loops that read lists end.
 func (p *Replayer) number() int64 {
 	n, length := binary.Varint(p.rest)
 	if p.broken = p.broken || length <= 0; p.broken {

@@ -92,8 +92,8 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	return false
 }
 
-// wouldTake reports whether t would catch the fault. A catch whose condition cannot be evaluated counts as catching it, so that the run
-// hits that bug and reports it at once.
+// wouldTake reports whether t would catch the fault. It also returns true if the catch's condition fails to evaluate. The run then reaches
+// the broken condition and reports it at once.
 func (t tryTask) wouldTake(at activation, fault *Error) bool {
 	if !t.filter.matches(fault) {
 		return false

@@ -27,14 +27,14 @@ type Run struct {
 	Labelled func(name, value string)
 	// Gate is a semaphore that Advance and Save acquire when they find that they need a lot of memory.
 	Gate Gate
-	// GiveWay, if not nil, lets other runs use the CPU. Advance calls it every 50 ms, and when it has to wait for the Gate above.
+	// GiveWay, if not nil, yields the CPU to other runs. Advance calls it every 50 ms, and when it must wait for the Gate semaphore.
 	GiveWay GiveWay
 	// FileStore must be set if the run receives files whose content is in a store, rather than in File.Data.
 	FileStore FileStore
-	// UnrepeatableTargets names the targets whose calls must not be repeated. It overrides the metadata of the calling tasks.
+	// UnrepeatableTargets names the services that must never get the same call twice, whatever the calling task's metadata says.
 	UnrepeatableTargets []string
-	// Headers is $workflow.headers as JSON, taken from the HeadersAttribute of the event that started the run. It is not saved, so set it
-	// again after Restore.
+	// Headers is the JSON value of the jq variable $workflow.headers. It comes from the event that started the run (HeadersAttribute). Save
+	// omits it, so set it again after Restore.
 	Headers string
 
 	program *Program
@@ -58,7 +58,7 @@ type Step struct {
 	Output []byte
 	// OutputFile is set if Output is a file reference.
 	OutputFile *File
-	// Fault is an uncaught error. The run stays in front of the failed task, so another Advance tries that task again.
+	// Fault is an uncaught error. The run does not move past the failed task, so the next Advance retries that task.
 	Fault *Error
 	// Effects lists all pending requests and events to send. An effect has the same pointer in every Step that lists it.
 	Effects []*Effect
@@ -182,8 +182,8 @@ type activation struct {
 
 // scope is the state that a task inherits from its enclosing tasks.
 type scope struct {
-	// key identifies this execution of the task: its path from the root, with the iteration of each enclosing loop and try. It is
-	// the same after a crash, regardless of the order in which branches ran.
+	// key identifies this execution of the task. It consists of the task's path and the iteration of each enclosing loop and try. So a run
+	// that is repeated after a crash gets the same keys, even if its branches run in another order.
 	key       string
 	task      string // path of the current task
 	variables *variable
@@ -252,8 +252,8 @@ func (at *activation) run() (*value, error) {
 	at.step = before // the task has ended, so drop the pending effects of its branches
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
-		// The task has failed, so have its call sent again if the run is resumed. But keep a result that came from an unrepeatable call or
-		// through a callback.
+		// Forget the failed task's call, so that it is sent again if the run is resumed. Make an exception if we already have a result that
+		// is hard to get again: the call must not be repeated, or was answered through a callback.
 		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil {
 			at.frame.forgetEffect()
 		}
@@ -312,8 +312,8 @@ func (at *activation) begin() (wanted bool, err error) {
 	return true, err
 }
 
-// hasWaited gives the run a fresh allowance of maxTasks after a wait. That limit is only meant to stop busy loops; MaxLife limits the runs
-// that wait.
+// hasWaited resets the count of executed tasks after a wait. The limit on that count, maxTasks, is only meant to stop busy loops. A loop
+// that waits is stopped by MaxLife instead.
 func (r *Run) hasWaited() { r.state.Tasks = 0 }
 
 // finish computes the task's output and updates the run's context.
@@ -340,8 +340,8 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 	return at.output, nil
 }
 
-// within enforces a timeout. The first call computes *deadline from limit, and calls after the deadline return an error. A nil limit means
-// no timeout.
+// within returns a timeout error if *deadline has passed. If *deadline is unset, it first sets it to now + limit. A nil limit means no
+// timeout.
 func (at *activation) within(limit *span, deadline *moment) error {
 	if limit == nil {
 		return nil

@@ -7,8 +7,8 @@ import (
 
 // Schedule describes the times and events that start runs automatically.
 type Schedule struct {
-	// On is the location of schedule.on, or nil if Broker events do not start runs. An event starts a run if it matches all attributes of
-	// one of Filters, or if there are no Filters.
+	// On is where schedule.on appears in the file, or nil if Broker events do not start runs. To start a run, an event must match every
+	// attribute of at least one filter. With no Filters, every event starts a run.
 	On      *Place
 	Filters []map[string]string
 	// After is the delay between the end of one scheduled run and the start of the next, or 0 if schedule.after is not set.

@@ -47,8 +47,8 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 		return nil, references.err
 	}
 	var size schemaSize
-	// The estimate normally skips the values under "enum" and "examples". But a $ref that points outside "$defs" and "definitions" can
-	// make any value a subschema, so then measure again with them.
+	// Estimate the cost of compiling. Values under "enum" and "examples" are normally plain data, not subschemas. But an unusual $ref (one
+	// that points outside "$defs" and "definitions") could use them as subschemas. If there is one, estimate again and include them.
 	if size.add(document, "", "", 0); size.strays > 0 {
 		size = schemaSize{all: true}
 		size.add(document, "", "", 0)
@@ -60,7 +60,7 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 
 	const name = "urn:schema"
 	patterns := l
-	// Drop the reference to l. Otherwise the compiled schema could keep l alive through the closure below.
+	// The compiled schema may retain the closure below. Clear the variable that it captures, so that l can be garbage collected.
 	defer func() { patterns = nil }()
 	compiler := jsonschema.NewCompiler()
 	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // an empty loader disables external references
@@ -117,8 +117,8 @@ func lastLeaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	return last
 }
 
-// maxSchemaParts limits how many values in a schema could be subschemas. That bounds the work and memory of the jsonschema library, which
-// checks each one and keeps several errors per invalid one.
+// maxSchemaParts limits the number of JSON values in a schema, not counting plain data such as enum values. The jsonschema library checks
+// every value and keeps several errors for each invalid one, so this bounds its work and memory.
 const maxSchemaParts = 2 * maxSubschemas
 
 // schemaSize estimates the cost of compiling a schema in advance, because the jsonschema library cannot be interrupted.
@@ -133,8 +133,8 @@ type schemaSize struct {
 	bytes      int // memory for parsed numbers
 }
 
-// add adds one part of a schema to the estimate: data is the value at parent.keyword. It returns the CPU cost of comparing data with
-// another value.
+// add adds data, a value within the schema, to the estimate. keyword is its key, parent is the enclosing key, and path is the length of its
+// path. The result is the CPU cost of one comparison with data, which the library makes when it checks a list for duplicates.
 func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
 	s.parts++
 	switch v := data.(type) {
@@ -161,8 +161,8 @@ func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing 
 				containers++
 			}
 		}
-		// The jsonschema library checks lists for duplicates, so add that cost. In a short list it compares all pairs. In a long list it
-		// uses hashes, and only nested lists and objects can collide and need comparing.
+		// Add the cost of the jsonschema library's check for duplicates. In a short list, it compares all pairs of items. In a long list,
+		// it compares only items with equal hashes, which at worst means all the nested lists and objects.
 		const short = 20
 		if len(v) <= short {
 			containers = len(v)

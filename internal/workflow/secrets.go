@@ -14,7 +14,7 @@ import (
 // A run's state never contains a secret. The parts of a call that may read secrets stay unevaluated until the request is sent:
 //
 //	Request.Credentials --Resolve(secrets)--> Access --Apply--> the request that is sent
-//	                                            '-----Mask----> the answer, as the run may have it
+//	                                            '-----Mask----> the response, with secrets hidden
 
 const secretsVariable = "$secrets"
 
@@ -146,7 +146,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of returns the Credentials for the call e, or nil if t is nil. Their variables come from arguments, where t.remember saved them.
+// of returns the Credentials for the call e, or nil if t is nil. It restores the jq variables that t.remember saved in arguments.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil
@@ -271,8 +271,8 @@ func (r *resolution) hide(t template, data any) (err error) {
 	return err
 }
 
-// hideWithin finds which values of the named secrets occur in the JSON being sent, and adds them to r.Mask. It matches the longest first,
-// so that a short value such as "shop" is not masked just because it occurs inside a token.
+// hideWithin searches the JSON being sent for the values of the named secrets, and adds those it finds to r.Mask. It searches for long
+// values first and removes each match. Otherwise, sending the token "shop-1234" would also mask an unsent value "shop".
 func (r *resolution) hideWithin(sent string, names []string) {
 	var values []string
 	for _, name := range names {

@@ -44,8 +44,8 @@ func shownPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// MaskOfPath returns a Mask for secret tokens that the definition hard-codes in u's path or query. They need masking because error pages
-// often echo the URL.
+// MaskOfPath returns a Mask that hides the tokens in u's path and query, because error pages often echo the URL. It covers only tokens that
+// are written literally in the definition.
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {

@@ -19,7 +19,7 @@ type identity struct {
 	length  int // distinguishes a list or string from its prefixes, which have the same address
 }
 
-// sharedText is the minimum length of a string for which sharing is tracked.
+// sharedText is the length from which we detect that two strings share memory. Shorter strings count as separate copies.
 const sharedText = 64
 
 // identityOf returns the identity of data, and whether data is large enough for sharing to matter.
@@ -104,11 +104,11 @@ func cloneTop(data any) any {
 	return data
 }
 
-// JSON cannot express that two nodes share memory, so a saved run lists such "repeats" separately. Nodes are numbered as they are written,
-// skipping those inside a repeat. A repeat is stored as two varints: its distance from the previous repeat, and the number of the node
-// that it repeats.
+// A run may refer to the same data twice, which JSON cannot express. So a saved run has a separate list of "repeats": JSON nodes that share
+// memory with an earlier node. Nodes are numbered in writing order, skipping the children of a repeat. Each repeat is stored as two
+// varints: its number minus the previous repeat's number, and the number of the earlier node.
 
-// folding finds the shared parts of a run's values when the run is saved.
+// folding is used while saving a run, to find the data that the run refers to more than once.
 type folding struct {
 	omits       bool // replace each repeated part with null
 	first       map[identity]int
@@ -137,8 +137,7 @@ func (f *folding) fold(data any) any {
 	return data
 }
 
-// unfold makes data that was shared in memory before saving shared again after decoding. It replaces each node listed in repeats by its
-// first occurrence.
+// unfold restores memory sharing after a saved run is decoded. It replaces each node listed in repeats by its first occurrence.
 func unfold(values []any, repeats []byte) {
 	next := func() int {
 		n, length := binary.Uvarint(repeats) // returns 0 when repeats is exhausted

@@ -15,14 +15,14 @@ type Stage struct {
 	// concurrency limit may delay it.
 	Wait          time.Duration
 	Open, Limited bool
-	// Inner has the first stage of each nested task list. The lists run concurrently, and by default this stage waits for all of them.
-	// Compete means that it waits for only one, and Detached for none. Repeats means that it is a loop over its list.
+	// Inner holds the first stage of each nested task list. The lists run concurrently. This stage waits for all of them by default, for
+	// only one if Compete is set, and for none if Detached is set. Repeats is set if this stage is a loop.
 	Inner                      []*Stage
 	Compete, Detached, Repeats bool
 	// Next holds the stages that may follow. A run continues with exactly one of them. A nil entry means the end of the task list.
 	Next []*Stage
-	// Outer is the enclosing stage. Branch says which of Outer's task lists (Outer.Inner) this stage is in. A catch counts as part of its
-	// try's list.
+	// Outer is the enclosing stage. Branch is the index in Outer.Inner of the task list that contains this stage. Tasks in a catch have the
+	// same Branch as the tasks in its try.
 	Outer  *Stage
 	Branch int
 }
@@ -33,14 +33,13 @@ type StageID struct {
 	If            bool
 }
 
-// Run.Chose reports which way a run went at a stage. For a loop it reports one of these values, and for other stages an index into
-// Stage.Next.
+// These are the choices that the callback Run.Chose reports for a loop. For other stages, the choice is an index into Stage.Next.
 const (
 	LoopBegins = iota
 	LoopRepeats
 )
 
-// maxStages limits the graph, which has a copy of a function for each call of it.
+// maxStages limits the size of the control flow graph, which can be large because every function call is inlined.
 const maxStages = 4096
 
 // Stage returns the stage that makes the call.

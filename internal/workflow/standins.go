@@ -15,8 +15,8 @@ var (
 	keyOfURL         = regexp.MustCompile(`(?i)authority|url|uri|endpoint`)
 )
 
-// StandIns returns the values that a test needs to run a Program.Text: the $env values with URLs masked, and dummy values for the
-// secret keys that the workflow reads.
+// StandIns returns placeholder settings with which a test can run a definition (Program.Text). They are its $env values with the URLs
+// masked, and a dummy value for each secret key that it reads.
 func StandIns(text string) (env map[string]string, secrets map[string]map[string]string) {
 	definition, _ := decode([]byte(text))
 	metadata := object(object(object(definition)["document"])["metadata"])

@@ -28,7 +28,7 @@ type state struct {
 	Bookmark string `json:"bookmark,omitempty"`
 }
 
-// frame is a position in a list of tasks, and the progress of the task there.
+// frame is a run's progress through one task list: which task is current, and how far that task has got.
 type frame struct {
 	// Round distinguishes the child frames of one task. It is the number of the loop iteration, fork branch or try attempt.
 	Round int `json:"round,omitempty"`
@@ -52,13 +52,13 @@ type frame struct {
 	// Until is when a wait task, or the delay before a retry, ends.
 	Until moment `json:"until,omitempty"`
 
-	// These fields track a loop. Items is the list to loop over, Next is the next iteration to start, and Outputs collects a parallel
-	// loop's results. A listen task reuses Items and Outputs for its awaited and received events.
+	// In a loop, Items is the list to loop over, Next is the next iteration to start, and Outputs collects a parallel loop's results. In a
+	// listen task, Items lists the awaited events, and Outputs holds those that have arrived.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
-	// UsualNames lets a listen task that waits for a value such as 7.0 accept 7 too. It maps the wait key for the number as written to the
-	// key for its canonical form. An event with either key ends the wait.
+	// UsualNames lets a listen task that waits for the correlation value 7.0 accept 7 too. It maps the Wait.Name computed from "7.0" to the
+	// one computed from "7". An event with either name ends the wait.
 	UsualNames map[string]string `json:"usualNames,omitempty"`
 
 	// Caught is the error that a try task's catch is handling.
@@ -70,23 +70,24 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Promise is set if the server will answer later, through a callback URL. Asked counts the failures of such answers. It is part of the
-	// call's key, so that each retry gets a new callback URL.
+	// Promise is set if the server will answer later, through a callback URL. Asked counts the earlier attempts whose callback failed or
+	// timed out. The count is part of the call's idempotency key, so that each retry gets a new callback URL.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
 	// Unsure is set if the server may still be processing an earlier attempt at this call, and so may answer a retry with 409. Conflict is
 	// when the first such 409 came.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
-	// LimitKey is the key under which the call counts against the task's Limit. It is evaluated together with Arguments.
+	// LimitKey groups calls for the task's rate or concurrency limit, for example by customer. It is evaluated along with Arguments.
 	LimitKey string `json:"limitKey,omitempty"`
-	// Dated is when Arguments were evaluated. It is set only if they use the current time. Run.Refresh sets stale to have the next Advance
-	// evaluate them again.
+	// These fields keep a delayed call from carrying an old timestamp. If Arguments use the current time, Dated is when they were
+	// evaluated. If stale is set (see Run.Refresh), the next Advance evaluates them again.
 	Dated moment `json:"dated,omitempty"`
 	stale bool
 	// Attempts is nil until an attempt has failed.
 	Attempts *Attempts `json:"attempts,omitempty"`
-	// Left is the remaining milliseconds of a paused call timeout. If it is not 0, Deadline is ignored. See calltime.go.
+	// A call's timeout is paused while the call is queued on our side. Left then holds the remaining milliseconds, and Deadline is ignored.
+	// Otherwise Left is 0.
 	Left  moment `json:"left,omitempty"`
 	clock *callTime
 	taped timers // the timers as of the last recorded Advance, so that only changes need to be recorded
@@ -155,7 +156,7 @@ func (r *Run) Size() (size int) {
 	return size
 }
 
-// saved is the JSON form of a run. Its frames refer to values by their index in Values.
+// saved is the JSON form of a run. Each data value is stored once in Values, and the state refers to it by index.
 type saved struct {
 	Format int `json:"format"`
 	state
@@ -167,15 +168,15 @@ type saved struct {
 	Repeats []byte `json:"repeats,omitempty"`
 }
 
-// The formats of a saved run: see exact.go.
+// These are the format versions of a saved run. escapedFormat adds escapes for values that JSON cannot hold; see exact.go.
 const (
 	plainFormat   = 1
 	escapedFormat = 2
-	// foldedFormat is like escapedFormat, but writes shared data once, and null wherever it recurs. Older releases cannot read it, so it
-	// is used only for runs that would be too large for them anyway.
+	// foldedFormat extends escapedFormat: data that the run refers to several times is written once, and as null after that. Older releases
+	// cannot read this format, so we use it only for runs that would be too large for them anyway.
 	foldedFormat = 3
-	// filesFormat is the same as foldedFormat, for a run that refers to files. The separate number keeps older releases from loading the
-	// run and losing its files.
+	// filesFormat marks a run that refers to files. It is encoded like foldedFormat. It has its own number so that older releases reject
+	// the run, instead of loading it without its files.
 	filesFormat = 4
 )
 

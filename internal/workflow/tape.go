@@ -11,7 +11,7 @@ import (
 // A run does no I/O and has no clock of its own, so its inputs fully determine its behavior. The tape records those inputs.
 // Replaying the tape from the same starting state brings the run to the same point.
 
-// These are the tape's opcodes, which are a stored format. Each is followed by varints and length-prefixed strings.
+// These opcodes begin the entries of a recording. They are stored, so never renumber them. Varints and length-prefixed strings follow.
 const (
 	opAdvance = iota + 1
 	opDeliver
@@ -26,12 +26,12 @@ type tape struct {
 	on   bool
 	data []byte
 
-	// These let a replay see the same times as the original run. We count the Run.tick calls in each Advance, and record a reading for
-	// each call that moved the time forward.
+	// These fields let a replay see the same times as the original run. ticks counts the clock reads (Run.tick) in the current Advance.
+	// readings has an entry for each read that moved the run's time forward.
 	ticks     int
 	readings  []clockReading
 	replaying bool
-	// unseen holds the late answers and events that arrived after the tape was recorded.
+	// unseen is used during a replay. It holds the callbacks and events that the run has received but that are not in the recording.
 	unseen []*bufferedMail
 }
 
@@ -40,7 +40,8 @@ type clockReading struct {
 	now  moment
 }
 
-// timers holds a task's deadlines and its paused timeout. They are recorded because they may change between two calls of Advance.
+// timers holds a task's deadline, the time left on its paused timeout, and its callback's deadline. The caller can change these between two
+// calls of Advance, so they must be recorded for replay.
 type timers struct{ deadline, left, promise moment }
 
 func (f *frame) timers() timers {
@@ -61,7 +62,7 @@ func (r *Run) TakeTape() []byte {
 	return data
 }
 
-// Note records caller-defined data on the tape. A replay passes it to Replayer.Noted.
+// Note adds the caller's own data to the recording of the run's inputs. A replay passes the data to Replayer.Noted.
 func (r *Run) Note(kind byte, text []byte) {
 	if r.tape.on {
 		r.tape.numbers(opNote, int64(kind))
@@ -111,7 +112,7 @@ func (t *tape) fields(all map[string]string) {
 	}
 }
 
-// json writes v as JSON. It is used for rare values that a saved run also stores as JSON.
+// json appends v to the recording as JSON. We use it for rarely recorded types that already have a JSON form for saved runs.
 func (t *tape) json(v any) {
 	text, _ := json.Marshal(v) // strings, numbers and times always marshal
 	putText(t, text)
@@ -172,10 +173,10 @@ func (r *Run) tapeEffect(op int64, e *Effect) bool {
 	return true
 }
 
-// checksumOf hashes e's key, so that Replay can detect when a run diverges from its tape.
+// checksumOf hashes a call's key, so that a replay can check that it makes the same call as the recorded run.
 func checksumOf(e *Effect) int64 { return int64(crc32.ChecksumIEEE([]byte(e.Key))) }
 
-// tapeOutcome records a call's outcome. Headers are omitted unless needed, because they are large and may hold session cookies.
+// tapeOutcome records a call's outcome for replay. It omits unneeded headers, because they are large and may hold session cookies.
 func (r *Run) tapeOutcome(e *Effect, o *Outcome) {
 	t := &r.tape
 	t.numbers(int64(o.Status), int64(o.RetryAfter))

@@ -62,8 +62,8 @@ const (
 	answersKey    = ownPrefix + "answers-within"
 )
 
-// siblings lists where a task may jump with "then": the tasks of its own list, and possibly "exit". The always valid "continue" and "end"
-// are not listed.
+// siblings lists the values allowed in a task's "then" field: the names of the tasks in the same list, and possibly "exit". It omits
+// "continue" and "end", which are always allowed.
 type siblings []string
 
 func (c *compiler) list(n node) list { return c.listWith(n, string(thenExit)) }

@@ -2,8 +2,8 @@ package workflow
 
 import "time"
 
-// A call is "unsure" if the server may still be processing an earlier attempt at it. Such a server answers a retry with 409,
-// which must not be taken as the call's result. A call stays unsure for as long as it keeps its idempotency key.
+// A call is "unsure" if the server may still be processing an earlier attempt at it. The server then answers a retry with 409, which means
+// "still busy" and is not the call's result. The call stops being unsure only when it gets a new idempotency key.
 
 // Patience is how long to keep retrying after the first 409, if the server may still be processing an earlier attempt.
 const Patience = time.Minute
@@ -15,8 +15,8 @@ func (r *Run) Doubt(e *Effect) {
 	}
 }
 
-// DoubtAll warns the run that another process may have executed it until the given time. Servers may still be processing that process's
-// calls, and answer ours with 409. So a 409 is retried for every call that starts before that time plus Patience.
+// DoubtAll tells the run that another process may have been executing it until the given time. A server that is still handling a call from
+// that process answers our duplicate with 409. So calls that start no later than Patience after that time will retry on 409.
 func (r *Run) DoubtAll(before time.Time) {
 	r.state.UnsureUntil = max(r.state.UnsureUntil, momentOf(before.Add(Patience)))
 }
@@ -27,7 +27,8 @@ func (r *Run) IsUnsure() (unsure bool) {
 	return unsure
 }
 
-// Conflict records a 409 response to e. It returns the time of e's first 409, and whether e should be retried.
+// Conflict records that the call e got a 409. It returns the time of the first 409, and whether to retry. We retry, for up to Patience,
+// only if the server may still be processing an earlier attempt.
 func (r *Run) Conflict(e *Effect, now time.Time) (since time.Time, again bool) {
 	f := e.frame
 	if f.effect != e || !f.Unsure {

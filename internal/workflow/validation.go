@@ -47,7 +47,7 @@ type mismatch struct {
 
 func fails(k jsonschema.ErrorKind) *mismatch { return &mismatch{kind: k} }
 
-// stopped returns a placeholder mismatch that ends a validation once a limit is exceeded.
+// stopped returns a dummy validation failure, which is used to abort the validation when a resource limit is exceeded.
 func stopped() *mismatch { return fails(&kind.FalseSchema{}) }
 
 func (m *mismatch) within(segment string) *mismatch {
@@ -91,7 +91,7 @@ func (e evaluated) add(i int) {
 // apply validates data against s. On success it marks in outer which items or members s has checked. An enclosing schema needs that for
 // unevaluatedItems and unevaluatedProperties.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// Stop circular references here too. The check at load time misses a reference under a property that is named like a schema keyword.
+	// Circular references are rejected at load time, but that check skips keys such as "enum" and can miss some. So check here too.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}
@@ -394,7 +394,7 @@ func (v *validation) number(s *jsonschema.Schema, number json.Number) *mismatch 
 		return nil
 	}
 	n, _ := new(big.Rat).SetString(string(number))
-	// Arithmetic on long numbers is slow, so charge for each operand by its length.
+	// Arithmetic on long numbers is slow, so count each operand's length against the CPU limit.
 	for _, operand := range [...]*big.Rat{n, s.Minimum, s.Maximum, s.ExclusiveMinimum, s.ExclusiveMaximum, s.MultipleOf} {
 		if operand != nil && v.spend((operand.Num().BitLen()+operand.Denom().BitLen())/512, 0) != nil {
 			return stopped()

@@ -130,7 +130,7 @@ func TooLarge(what string) *Error {
 	return LimitError("%s is larger than %d MiB%s", what, MaxData>>20, keepHints[what])
 }
 
-// keepHints holds suffixes for TooLarge that explain how to avoid the size limit.
+// keepHints holds the advice that TooLarge appends to its error message: pass the data by reference.
 var keepHints = map[string]string{
 	"the answer": "; to pass it on unread, give the task metadata: {" + KeepKey + ": reference}",
 	"the input":  "; to pass it on unread, give the document metadata: {" + KeepKey + ": reference}",

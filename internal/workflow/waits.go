@@ -11,7 +11,7 @@ import (
 // A run can wait for a signal: a late answer that a call has promised, or an event. Each Wait has a name, and ends when a signal
 // (type Mail) with that name arrives. A signal can arrive before its wait begins, so the run buffers it for a while.
 
-// Wait is a promised answer or an event that a run waits for.
+// Wait describes something that a run is waiting for: an event, or the callback of a server that answers later.
 type Wait struct {
 	// Name is the key that an incoming answer or event must have to end this wait. It comes from Run.Promise for an answer, and from
 	// Filter.Names for an event.
@@ -48,7 +48,7 @@ func EventName(source, id string) string {
 // bufferedMail is a signal (a late answer or an event) that no task has consumed yet.
 type bufferedMail struct {
 	Mail
-	// Opened is when the signal became visible to tasks, or 0 if it is not visible yet.
+	// Opened is when Advance first offered this callback or event to the tasks, or 0 if it has not done so yet.
 	Opened moment `json:"opened,omitempty"`
 }
 
@@ -61,7 +61,7 @@ const (
 	maxMail     = 256 // maximum number of buffered signals, and also of event hashes kept to detect duplicates
 )
 
-// promise records that a call's answer will arrive later, as a signal.
+// promise records that a server will answer a call later, through a callback.
 type promise struct {
 	Name    string   `json:"name"`
 	Until   moment   `json:"until,omitempty"`
@@ -69,8 +69,8 @@ type promise struct {
 	Keeps   bool     `json:"keeps,omitempty"`
 }
 
-// Promise records that the server will answer the call e later. The task then waits for a Mail with the given name. If choices is set, it
-// lists the valid answers.
+// Promise records that the server will answer the call e later, through a callback. The task waits until that answer is passed to Run.Post
+// with the given name in Mail.For. If choices is set, it lists the valid answers.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices, Keeps: e.Keeps}); !until.IsZero() {
@@ -82,7 +82,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend gives more time to calls whose late answer is overdue. The given function returns each call's new deadline.
+// Extend gives more time to calls whose callback is overdue. The function "later" returns each call's new deadline.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
@@ -100,8 +100,8 @@ func (r *Run) Post(l Mail) {
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *bufferedMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		if l.File != nil {
-			// Register the file now, so that it does not expire while this answer or event is buffered. The task that consumes it will
-			// report any error.
+			// Register the file now, so that it does not expire while the message is buffered. We can ignore an error here, because the
+			// task that consumes the message will report it.
 			_ = r.addFile(&l.Message, l.For)
 		}
 		r.state.Mail = append(r.state.Mail, &bufferedMail{Mail: l})
@@ -125,8 +125,8 @@ func (r *Run) openMail() bool {
 	return false
 }
 
-// hasCome reports whether the deadline m has passed. An answer or event that was sent before m counts as on time, so the result is false
-// while the run is processing one.
+// hasCome reports whether the deadline m has passed. A callback or event may be sent in time but processed after the deadline. While the
+// run processes such a message, hasCome returns false, so that the task gets the message instead of a timeout.
 func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
@@ -151,8 +151,8 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail discards buffered answers and events that have expired or exceed the buffer's limits. It keeps those that the tasks have had no
-// chance to see yet.
+// dropMail cleans up the buffer of callbacks and events that no task has consumed. It discards entries that are too old or exceed the
+// buffer's limits, but never before they have been offered to the tasks.
 func (r *Run) dropMail() {
 	count, size := 0, 0
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
@@ -187,7 +187,7 @@ func (at *activation) await(waits ...Wait) error {
 	return at.wait()
 }
 
-// awaitAnswer resumes a task whose call has promised a late answer.
+// awaitAnswer resumes a task that is waiting for a server to answer its call through a callback.
 func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	f, p := at.frame, at.frame.Promise
 	l := at.takeMail(p.Name)
@@ -228,7 +228,7 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	return f.Result, err
 }
 
-// AnswerError returns the error for a call that promised a late answer and then failed.
+// AnswerError returns the error for a call that the server accepted, to answer later, but that then failed.
 func AnswerError(status int, title, reason string) *Error {
 	return newError(standardTypes+"communication", status, title, "%s", cmp.Or(reason, "no reason is given"))
 }

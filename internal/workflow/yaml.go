@@ -15,8 +15,8 @@ type yamlReader struct {
 	lines     map[string]int // line of each field; nil if lines are not needed
 	remaining int            // bytes that may still be produced; aliases can expand a short text enormously
 	problems  Problems
-	// anchored caches the data of each YAML anchor for its aliases. Leave it nil to read each alias in full, which is needed to record
-	// line numbers.
+	// anchored caches the data of each YAML anchor (&a), so that its aliases (*a) can reuse it. Leave it nil if you need line numbers,
+	// because they are recorded only when an alias is read again in full.
 	anchored map[*yaml.Node]any
 	memory   int // estimated memory of the resulting data
 }

@@ -2,8 +2,8 @@ package clusterbackends
 
 import corev1 "k8s.io/api/core/v1"
 
-// stepsBeginEarly is the annotation on sidestep-state that lets an event's steps begin before the event is stored. All dispatchers must
-// support that first: an older one would read the stored event and run the steps again.
+// stepsBeginEarly is an annotation on the ConfigMap sidestep-state. It lets dispatchers start an event's steps before the event is stored.
+// Set it only when all dispatchers support that: an older one would read the stored event and run the steps again.
 const stepsBeginEarly = "sidestep.dev/steps-begin-early"
 
 // StepsBeginEarly reports whether steps may begin before their event is stored.

@@ -14,12 +14,12 @@ const (
 	// olderReleaseUntil holds the time until which an older release may run alongside this one. It is a deadline and not a flag,
 	// because the older release would never remove the annotation.
 	olderReleaseUntil = "sidestep.dev/older-release-until"
-	// rollbackRevision holds the revision that the dispatchers' Deployment had when a rollback was announced.
+	// rollbackRevision holds the revision of the dispatchers' Deployment at the time a rollback was announced. See EndOlderRelease.
 	rollbackRevision = "sidestep.dev/rollback-revision"
 )
 
-// BesideOlderRelease reports whether an older release runs alongside this one, or soon will. Such a release supports neither side
-// logs nor TLS to the built-in store.
+// BesideOlderRelease reports whether an older release runs alongside this one, or soon will. The older release supports neither TLS to the
+// built-in store nor the extra per-step logs, such as those for waiting events.
 func BesideOlderRelease(state *corev1.ConfigMap, now time.Time) bool {
 	if state == nil {
 		return false
@@ -42,8 +42,8 @@ func NoteRollbackRevision(state *corev1.ConfigMap, revision int) {
 	}
 }
 
-// EndOlderRelease ends the rollback that AnnounceOlderRelease began, and reports whether it did. It waits for two rollouts of the
-// dispatchers: one back to the older release, and one forward again.
+// EndOlderRelease removes the rollback announcement from state, and reports whether it did. It does so only if the revision of the
+// dispatchers' Deployment has risen by at least two since the announcement: once for the rollback, and once for the next upgrade.
 func EndOlderRelease(state *corev1.ConfigMap, revision int) bool {
 	announced, err := strconv.Atoi(state.Annotations[rollbackRevision])
 	if err != nil || revision < announced+2 {

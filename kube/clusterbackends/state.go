@@ -28,14 +28,14 @@ type State struct {
 	Version int `json:"version"`
 	// Config is the latest version of config-sidestep whose backends and payload store could be opened.
 	Config manifest.Config `json:"config"`
-	// Homes names the backends on which new logs are created, and to which existing logs move.
+	// Homes says which backend should store each namespace's logs. New logs are created there, and existing logs are moved there.
 	Homes backends.Homes `json:"homes"`
-	// Wanted names the backends that a newer config-sidestep asks for, while that config cannot be applied. Only a metric uses it.
+	// Wanted is set while a change to config-sidestep cannot be applied. It names the requested backends, and is used only for a metric.
 	Wanted *backends.Homes `json:"wanted,omitempty"`
 	// Backends holds the backends in Config and any earlier backends that still have logs, keyed by ID.
 	Backends map[string]backends.Spec `json:"backends"`
-	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
-	// ClaimSecrets names the Secrets of the stores that have one.
+	// ClaimStores holds the URLs of the stores for large event payloads: the current store first, then earlier ones that may still have
+	// payloads. ClaimSecrets names each store's Secret, if it has one.
 	ClaimStores  []string          `json:"claimStores"`
 	ClaimSecrets map[string]string `json:"claimSecrets,omitempty"`
 }

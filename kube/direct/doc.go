@@ -1,6 +1,6 @@
 // Package direct sends events straight to the servers of Knative Services. It routes like the cluster's ingress, but bypasses the
-// ingress gateway. It draws the revision, and internal/dispatcher/servers chooses among the revision's servers. It also
-// reports which revisions have no pod (scales.go), so that the dispatcher can wake them.
+// ingress gateway. It picks a revision by traffic share, and internal/dispatcher/servers picks one of that revision's servers. The
+// package also reports which revisions have no pod (scales.go), so that the dispatcher can wake them.
 //
 //	KIngresses -----------+
 //	EndpointSlices of ----+--> informers --> find (pure) --> table of hosts <-- Choose, for each event

@@ -66,8 +66,8 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 	return out
 }
 
-// hostsOf returns the hosts of the plain HTTP steps in t, whose pods we may try to call directly. Steps that must not run twice are left
-// out: a call is resent if its connection closes, and a pod goes away more often than a gateway.
+// hostsOf returns the hosts of the plain HTTP steps in t, whose pods we may try to call directly. It omits subscribers that must not be
+// called twice. A closed connection makes us resend a call, and that happens more often with a pod than with the gateway.
 func hostsOf(t *channel.Table) map[string]bool {
 	hosts := make(map[string]bool)
 	if t == nil {
@@ -101,8 +101,8 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 	routes, barred = make(map[string][]route), make(map[string]error)
 	for _, in := range ingresses {
 		if in.barred != nil {
-			// Record why this Knative Service cannot be called directly. Its KIngress has no parsed rules to give us the host, so build
-			// the host from the name, which the two objects share.
+			// Record why this Knative Service cannot be called directly. We have no parsed rules to take its host from. But a KIngress is
+			// named after its Service, so we can derive the host.
 			if host := in.name + "." + in.namespace + ".svc." + domain; hosts[host] {
 				barred[host] = in.barred
 			}

@@ -101,8 +101,9 @@ func (r *Router) Respect(g Guard) {
 
 type guards struct{ calls, standIns Guard }
 
-// RespectForStandIns lets calls bypass every gateway, but allows no stand-in behind a gateway that g knows to be guarded. A gateway
-// about which g is unsure counts as open, since the operator has no other way to say so.
+// RespectForStandIns replaces Respect when the operator allows direct calls to bypass any gateway. g then restricts only stand-ins, the
+// Knative Services that run several steps in one pod. They are forbidden if g has found authorization or a mesh at the gateway. They are
+// allowed if g cannot tell, because the operator has no other way to enable them.
 func (r *Router) RespectForStandIns(g Guard) {
 	r.guards.Store(&guards{standIns: func(class string) error {
 		switch why := g(class); {
@@ -116,7 +117,7 @@ func (r *Router) RespectForStandIns(g Guard) {
 	r.markDirty()
 }
 
-// guarded returns the KIngresses with g's verdict applied. Where g forbids bypassing the gateway, the reason is in the barred field.
+// guarded asks g whether each KIngress's gateway may be bypassed. If not, the returned copy has the reason in its barred field.
 func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	if g == nil {
 		return all
@@ -143,8 +144,8 @@ var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose ru
 // kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
 var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
 
-// AndMesh extends g to forbid direct calls when the gateway is behind a service mesh proxy, according to behindProxy. Our probes cannot
-// find this out, because they go only to the step's pods.
+// AndMesh returns a Guard that also forbids direct calls if behindProxy reports a service mesh proxy in front of the gateway. Our probes
+// would not notice that proxy, because they go straight to the step's pods.
 func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 	return func(class string) error {
 		why := g(class)

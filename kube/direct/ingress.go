@@ -91,7 +91,7 @@ const (
 	clusterLocal = "ClusterLocal"
 	// httpPort is the plain HTTP/1.1 port of a revision's Service. Internal encryption uses 443, and HTTP/2 uses 81.
 	httpPort = 80
-	// servingHeaders is the prefix of the headers that identify revisions. This package does not understand other headers.
+	// servingHeaders is the prefix of Knative Serving's routing headers. A KIngress that uses any other header is not bypassed.
 	servingHeaders = "knative-serving-"
 )
 

@@ -134,8 +134,8 @@ func sorted(all []string) []string {
 	return slices.Compact(all)
 }
 
-// find returns the routes of the hosts that may be called directly, and the addresses of their revisions. The last result maps
-// each host that must be called by URL to the reason.
+// find decides which hosts may be called directly, and returns their routes and the addresses of their revisions. For hosts that must go
+// through the gateway, barred gives the reason.
 func (o *objects) find(hosts map[string]bool, domain string, g Guard) (routes map[string][]route, at map[string]addresses, barred map[string]error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

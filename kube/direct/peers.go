@@ -31,15 +31,15 @@ func (p *peers) at(ctx context.Context, address string) *peer {
 	return s
 }
 
-// group creates or updates the named group of servers to have the given addresses. It adds the name and addresses to used, so that p.keep
-// retains them.
+// group sets the addresses of the named server group, and creates the group if needed. It marks the name and the addresses in the set
+// "used". Whatever is not marked there is later removed by p.keep.
 func (p *peers) group(ctx context.Context, name string, addresses []string, podNames map[string]string, used map[string]bool) (_ *servers.Group, all []*peer) {
 	var pods []servers.Pod
 	for _, address := range addresses {
 		s := p.at(ctx, address)
 		ip, _, _ := net.SplitHostPort(address)
-		// An activator is shared between namespaces. Give it a separate ID in each group, so that the load shown for it does not include
-		// the calls of other namespaces.
+		// Include the group's name in the ID, because one Knative activator serves many namespaces. Otherwise the load that we show for it
+		// would include the calls of other namespaces.
 		pods = append(pods, servers.Pod{ID: name + " " + address, Name: cmp.Or(podNames[ip], address), Address: address, Probe: s})
 		all, used[address] = append(all, s), true
 	}

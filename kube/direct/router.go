@@ -87,7 +87,7 @@ func (r *Router) Steps() int {
 	return 0
 }
 
-// Follow sets the table whose steps the Router routes to. The Router never modifies t, and reads it only during Run.
+// Follow tells the Router which steps need routes: those of the channels in t. The Router only reads t, and only during Run.
 func (r *Router) Follow(t *channel.Table) {
 	r.steps.Store(t)
 	r.markDirty()

@@ -24,8 +24,8 @@ type traffic struct {
 	noWake           bool
 }
 
-// trafficOf returns the revisions to wake for each rule of a KIngress, whether or not its gateway may be bypassed. It skips routes that
-// match on a header, which serve traffic tags.
+// trafficOf returns, for each rule of a KIngress, the revisions to scale up from zero before an event arrives. This applies even if calls
+// go through the gateway. Routes that match on a header are skipped, because they serve only tagged traffic.
 func trafficOf(u *unstructured.Unstructured) (all []traffic) {
 	var s spec
 	if text, err := json.Marshal(u.Object["spec"]); err != nil || json.Unmarshal(text, &s) != nil {
@@ -83,9 +83,9 @@ func (r *Router) scales(o *objects) map[string]channel.Scale {
 	return all
 }
 
-// activators returns the Knative activator through which to wake each revision, or nil if the host is called through the gateway. All
-// dispatchers must pick the same activator. If several activators each reported a request, the autoscaler would add them up and
-// overestimate the load.
+// activators picks a Knative activator for each revision, to which we send the request that scales it up from zero. It returns nil if the
+// host is called through the gateway. All dispatchers must pick the same activator, because the autoscaler adds up the requests that
+// different activators report and would overestimate the load.
 func (r *Router) activators(host string, revisions []string) (all []egress.Activator) {
 	t := r.table.Load()
 	if t == nil {

@@ -19,7 +19,7 @@ import (
 // StandIns lists the stand-ins. A stand-in is one Knative Service that runs several steps in one pod, in place of their own Services.
 // Calling it bypasses the steps' gateway, so it is used only if every one of its steps may be called directly. StandIns is immutable.
 type StandIns struct {
-	// Map has the stand-ins that are used, and the Services that they stand in for.
+	// Map lists the multi-step Knative Services that are in use, and the single-step Services that they replace.
 	Map colocate.Map
 	// Unused maps the "namespace/name" of each unused stand-in to the reason.
 	Unused map[string]string
@@ -34,7 +34,7 @@ type KnativeStep struct {
 	Apart   string // why the step cannot have a stand-in
 }
 
-// standInFacts is the part of a KIngress that only stand-ins need.
+// standInFacts holds the KIngress fields that decide whether one Knative Service may run the steps of several others.
 type standInFacts struct {
 	claims   string // the value of standin.Annotation
 	route    string // the UID of its Route
@@ -47,8 +47,8 @@ func standInFactsOf(u *unstructured.Unstructured) standInFacts {
 	return standInFacts{said[standin.Annotation], string(route.UID), cmp.Or(said[pods.ColocateAnnotation], "true") != "true"}
 }
 
-// TellStandIns registers a callback for changes to the stand-ins, and must be called before Run. The function "meshed" reports
-// whether calls to a namespace's Knative Services pass through a mesh.
+// TellStandIns registers a callback for changes to the stand-ins, the Knative Services that run several steps in one pod. Call it before
+// Run. The function "meshed" reports whether calls to a namespace's Knative Services pass through a mesh.
 func (r *Router) TellStandIns(meshed func(namespace string) bool, changed func(was, now *StandIns)) {
 	r.meshed, r.standInsChanged = meshed, changed
 }
@@ -91,7 +91,7 @@ type standInFinder struct {
 	meshed    func(namespace string) bool
 }
 
-// hosts returns a Knative Service's host names, the full name first. It omits the hosts of tags, which lead to other revisions.
+// hosts returns a Knative Service's host names, the full name first. Hosts of traffic tags are omitted: they lead to other revisions.
 func (f *standInFinder) hosts(namespace, name string) []string {
 	base := name + "." + namespace
 	return []string{base + ".svc." + f.domain, base + ".svc", base}
@@ -140,8 +140,8 @@ func (f *standInFinder) find(called map[string]bool) *StandIns {
 	return out
 }
 
-// use routes the given steps to a stand-in, by adding it to m as a pod that runs them all. The argument "in" is the stand-in's KIngress,
-// and the result is its host.
+// use redirects the given steps to the Knative Service that runs them all, whose KIngress is "in". It adds that Service to m as if it were
+// a pod, and returns the Service's host.
 func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) string {
 	host, uid := f.hosts(in.namespace, in.name)[0], standin.PodUID(in.namespace, in.name, in.claims)
 	p := colocate.Pod{ID: uid, Name: in.name, UID: uid, Namespace: in.namespace, Sidecar: "http://" + host, OnDemand: true, StandIn: true, Ports: make(map[string]uint16)}
@@ -153,8 +153,8 @@ func (f *standInFinder) use(m *colocate.Map, in *ingress, steps []standin.Step) 
 	return host
 }
 
-// apart returns why a Knative Service must not take part in running several steps in one pod, or nil. It applies both to the steps and to
-// the stand-in that would run them.
+// apart returns an error if a Knative Service is excluded from running several steps in one pod. We check both the steps' own Services and
+// the combined Service that would replace them.
 func (f *standInFinder) apart(in *ingress) error {
 	switch {
 	case in.optedOut:
@@ -165,8 +165,8 @@ func (f *standInFinder) apart(in *ingress) error {
 	return in.barred
 }
 
-// check returns the reason why a stand-in must not be used, or nil. The map holds, for each Knative Service, the number of stand-ins that
-// claim to replace it.
+// check returns an error if the Knative Service with the KIngress "in" must not replace the given steps' own Services. The map counts, for
+// each step's Service, how many Services offer to replace it.
 func (f *standInFinder) check(in *ingress, steps []standin.Step, claimed map[string]int) error {
 	for _, s := range steps {
 		key := in.namespace + "/" + s.Service

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// These annotations set fields of the SidestepChannel behind a Broker or Trigger. Short-circuit is set on Brokers, and ordering
-// on Triggers. The ordering annotation of Knative's Kafka Broker is accepted too.
+// These annotations configure the SidestepChannel that implements a Broker. The short-circuit annotation goes on the Broker, and the
+// ordering annotation on a Trigger. We also accept the ordering annotation of Knative's Kafka Broker.
 const (
 	shortCircuitAnnotation  = "sidestep.dev/short-circuit"
 	orderingAnnotation      = "sidestep.dev/ordering"

@@ -31,8 +31,8 @@ type run struct {
 	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
 	inFlight map[*workflow.Effect]bool
-	// listens is what the run waits for, and mail is the answers and events that have arrived. As in a real dispatcher, they are processed
-	// only while the run has no calls in flight.
+	// listens holds what the run is waiting for. mail queues incoming callbacks and events. Like a real dispatcher, we deliver them only
+	// when the run has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail
 }

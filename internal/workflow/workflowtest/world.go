@@ -49,13 +49,13 @@ type world struct {
 
 type appointment struct {
 	at time.Time
-	// outside is true for the arrival of an event or late answer. Among things scheduled for the same instant, arrivals go last, so that a
-	// task that starts waiting then does not miss them.
+	// outside is true if this appointment delivers an event or a callback. It then runs after other appointments for the same instant, so
+	// that a task that starts waiting at that instant gets the message.
 	outside bool
 	do      func()
 }
 
-// heardEvent is an event that matched one of a workflow's filters.
+// heardEvent is an event that matched the filter of a listen task in the workflow "by".
 type heardEvent struct {
 	by *definition
 	workflow.Mail

@@ -17,8 +17,8 @@ const (
 
 const referenceHeader = "Ce-Dataref"
 
-// payload returns a request's body, or the payload that the request refers to. The Sidestep-Claim header marks a reference that
-// Sidestep added.
+// payload returns the event's data. That is the request body, unless Sidestep has replaced the body by a link and set the Sidestep-Claim
+// header. In that case payload follows the link.
 func payload(r *http.Request) (data []byte, via string, err error) {
 	if r.Header.Get("Sidestep-Claim") == "" {
 		data, err = io.ReadAll(r.Body)

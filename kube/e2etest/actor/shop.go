@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
-// shop approves, refuses or cancels each order after ten seconds. If held is set, it waits for POST /decide/N instead.
+// shop decides each order (approve, refuse or cancel) after ten seconds. If held is set, orders wait until POST /decide/N releases N.
 type shop struct {
 	ordershop.Shop
 	held      bool

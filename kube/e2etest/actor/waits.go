@@ -46,7 +46,8 @@ func (a *approver) click(link string) bool {
 	return res.StatusCode < http.StatusInternalServerError
 }
 
-// unjoin answers a joined event with its first part. The answer's Ce-Way header lists the steps that each part went through.
+// unjoin receives an event in which a join has combined several events, and responds with the first of them. The response's Ce-Way header
+// lists the steps that each of them went through.
 func unjoin(w http.ResponseWriter, r *http.Request) {
 	var joined struct {
 		Parts []struct {

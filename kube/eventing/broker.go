@@ -89,8 +89,8 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	} {
 		follow(manage, f.condition, is.GetCondition(f.of))
 	}
-	// Knative's Broker has a condition for its filter component. Our equivalent is the channel's only subscription, which fans out the
-	// events that match several Triggers.
+	// Knative expects a condition for the Broker's filter service, which we do not have. Report the channel's only subscription instead. It
+	// does a similar job: it distributes the events that match several Triggers.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
 	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()

@@ -9,7 +9,7 @@
 //	Workflow order --> SidestepChannel order, spec.workflow: its last valid definition, with addresses
 //	               '-> SidestepChannel order-schedule-kn-trigger, spec.trigger: the events that it wants of its Broker
 //
-// Package reconcile creates, moves and deletes the channels' logs. Brokers of other classes and their Triggers are ignored.
+// The channels' logs are managed by package reconcile, not here. Brokers of other classes and their Triggers are ignored.
 //
 // # Goroutines
 //
@@ -17,11 +17,11 @@
 //
 // # Decisions
 //
-//   - spec.broker and spec.trigger are separate from spec.subscribers, because Knative's controller patches that list from a
-//     cache.
+//   - spec.broker and spec.trigger are separate from spec.subscribers. Knative's controller rewrites that list from its cache, and could
+//     undo our changes.
 //   - Senders see the Broker, not its channel: tokens and EventPolicies name the Broker.
-//   - A workflow gets Trigger channels but no Trigger objects. Users who may not edit the workflow could edit such Triggers, and
-//     the workflow's EventPolicies would have to name them.
+//   - A workflow receives a Broker's events through channels with spec.trigger, but we create no Trigger objects for it. Those could be
+//     edited by users who may not edit the workflow, and the workflow's EventPolicies would have to name them.
 //   - A Trigger whose Broker is missing may belong to any controller. Sidestep writes its status only if Knative's controller has
 //     not already done so.
 package eventing

@@ -10,9 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// setDurability copies the workflow's durability setting to the desired channel, want. The existing channel, is, may be nil. Older
-// dispatchers cannot read the call log that DurableCalls needs, so until they are gone, it returns errAwaitsUpgrade instead. A dispatcher
-// that is merely unreachable never turns the call log off.
+// setDurability copies the workflow's durability setting to the desired channel. The existing channel ("is") may be nil.
+//
+// DurableCalls records finished calls in a log that older dispatchers cannot read. If one of those runs, setDurability leaves the setting
+// empty and returns errAwaitsUpgrade. An unreachable dispatcher can prolong this wait, but never starts it.
 func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	wanted := cmp.Or(w.file.Channel.Durability, sequence.DurableCalls)
 	if w.Upgraded != nil && wanted == sequence.DurableCalls && (is == nil || is.Spec.Workflow.Durability != wanted) {

@@ -11,9 +11,9 @@ import (
 
 const notGranted = "SecretNotGranted"
 
-// checkGrants reports in the ReferencesResolved condition whether the workflow may read its Secrets. Missing access does not block the
-// workflow, because a run may catch the error. We cannot watch Secrets, so we poll: errUnresolved requeues the workflow, and is returned
-// even if access is granted.
+// checkGrants reports in the ReferencesResolved condition whether the workflow may read its Secrets. The workflow runs even without access,
+// because it may catch the error. We cannot watch Secrets, so we must poll. To get the workflow requeued, checkGrants returns errUnresolved
+// even when access is granted.
 func (w *workflow) checkGrants(ctx context.Context) error {
 	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
 	if len(names) == 0 || w.Grants == nil {

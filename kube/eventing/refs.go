@@ -51,8 +51,8 @@ type Refs struct {
 	kinds   map[schema.GroupVersionKind]schema.GroupResource
 }
 
-// refusalTTL is how long we remember that the API server forbade watching a kind. Informers retry within a minute, so the entry expires
-// only once the refusals have stopped.
+// refusalTTL is how long we remember that a watch failed with Forbidden. Informers retry within a minute, and each failure renews the
+// entry. So it expires only once the watch is no longer forbidden.
 const refusalTTL = 2 * time.Minute
 
 // keepVersion is a cache transform that keeps only the fields that Refs uses.
@@ -108,8 +108,8 @@ func (r *Refs) Track(ctx context.Context, who types.NamespacedName, refs ...ref)
 	}
 }
 
-// refuse records that the API server forbids us to watch a resource. The first time, it requeues the objects that refer to the resource,
-// and reports whether there were any.
+// refuse records that watching a resource failed with Forbidden. If that is news, it requeues the objects that refer to the resource. It
+// reports whether it requeued any.
 func (r *Refs) refuse(resource schema.GroupResource) bool {
 	r.mu.Lock()
 	known := time.Since(r.refused[resource]) < refusalTTL

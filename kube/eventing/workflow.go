@@ -106,9 +106,8 @@ func (w *workflow) reconcile(ctx context.Context) error {
 
 var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, a label on a task, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
-// awaitUpgrade returns an error if the workflow starts using a feature that some dispatcher may be too old for. An old dispatcher would
-// accept unsigned webhook posts, and fail every run that uses another new feature (see needsUpgrade). The existing channel, is, may be
-// nil.
+// awaitUpgrade keeps a workflow from adopting a new feature (see needsUpgrade) until all dispatchers are known to support it. An old
+// dispatcher would fail the runs, or in the case of a webhook accept unsigned posts. The existing channel ("is") may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.TaskLabels != nil && language.HasTaskLabels(want.Spec.Workflow.Definition) && (is == nil || !language.HasTaskLabels(is.Spec.Workflow.Definition)) {
 		if err := w.TaskLabels(ctx); err != nil {

@@ -217,7 +217,7 @@ func listensOf(all []flow.Listen) (out []v1alpha1.Listen) {
 // editedWorkflow merges the desired spec of a workflow's channel with the existing one, and returns the spec to store.
 func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepChannelSpec {
 	if want.Workflow.Definition == "" {
-		// A stale cache made this channel look new, so the desired spec was built without a definition. Keep the stored spec.
+		// Only a new channel is built without a definition. This one exists already, so our cache was stale. Keep the stored spec.
 		return *is
 	}
 	next := *want.DeepCopy()

@@ -48,8 +48,8 @@ func (w *workflow) triggers(ctx context.Context, from *brokerOfWorkflow, to *duc
 	return ready, nil
 }
 
-// triggerChannel returns the channel that forwards the Broker's events that match t to the workflow. It gets no OIDC identity,
-// because these events bypass the ingress, where tokens are checked.
+// triggerChannel builds a channel that acts as a Trigger: it forwards the Broker's events to the workflow if they match t. The channel
+// needs no OIDC identity, because only the ingress checks tokens, and these events bypass it.
 func (w *workflow) triggerChannel(t manifest.WorkflowTrigger, from *brokerOfWorkflow, to *duckv1.Addressable) *v1alpha1.SidestepChannel {
 	of := &v1alpha1.TriggerOfChannel{
 		Broker: from.channel, Workflow: w.UID,

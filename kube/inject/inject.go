@@ -44,8 +44,8 @@ const (
 const (
 	firstPort     = 9300
 	defaultClaims = 256 << 20
-	// inMemory bounds the bytes of events in the sidecar's memory, and memoryLimit the sidecar's
-	// total memory: see heapSpare in cmd/sidecar.
+	// inMemory is how many bytes of events the sidecar may keep in memory. memoryLimit is its container's memory limit, not counting
+	// payload files. It must also cover the process's own needs; see heapSpare in cmd/sidecar.
 	inMemory    = 32 << 20
 	memoryLimit = 160 << 20
 	// If the pod has a pod-level memory limit, payload files may use 1/4 of it, and events in memory 1/8. That leaves room to restart a

@@ -36,8 +36,8 @@ const (
 // checkInterval is how often keys are checked for rotation. It is much shorter than the overlap of old and new keys.
 const checkInterval = 30 * time.Second
 
-// Keeper rotates the routing slip key and the webhook's certificate, and publishes the public parts. Its fields must not change
-// after first use.
+// Keeper rotates the webhook's certificate, and the key with which dispatchers sign their requests to sidecars. It publishes the public
+// parts of both. Its fields must not change after first use.
 type Keeper struct {
 	// Client reads from the API server.
 	Client client.Client

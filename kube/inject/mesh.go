@@ -26,8 +26,8 @@ const (
 
 const meshRole = "sidecars"
 
-// keepMeshServices creates or deletes the meshService of each namespace. A namespace needs one if it has sidecars and any
-// dispatcher has an Istio proxy. A Service of that name that Sidestep did not create is left alone.
+// keepMeshServices creates the meshService in every namespace that has sidecars, as long as any dispatcher has an Istio proxy. It deletes
+// those that are no longer needed, but only if Sidestep created them.
 func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	var dispatchers corev1.PodList
 	err := k.Client.List(ctx, &dispatchers, client.InNamespace(k.Namespace),
@@ -83,7 +83,7 @@ func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Se
 		},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: corev1.ClusterIPNone,
-			// Select only pods with a proxy. If a single selected pod had none, Istio would call all the pods in plaintext.
+			// Select only pods that have an Istio proxy. One pod without it would make Istio drop mTLS for the whole Service.
 			Selector: map[string]string{Label: "true", istioLabel: istioValue},
 			// Include unready pods, because Istio must know a pod before its first call and until its last call has finished.
 			PublishNotReadyAddresses: true,

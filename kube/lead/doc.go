@@ -1,5 +1,5 @@
-// Package lead elects one dispatcher to call the steps of a Service that has a concurrency limit. Only a single dispatcher can
-// count the concurrent calls.
+// Package lead enforces a Service's concurrency limit across dispatchers. Each dispatcher can count only its own calls, so one is elected
+// to make all calls to that Service.
 //
 //	Service --hash--> one of a few Leases --held by--> one dispatcher, which delivers
 //	                                       others leave the events in their log

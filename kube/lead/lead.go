@@ -56,8 +56,8 @@ func (l *Leads) news() chan struct{} {
 	return l.more
 }
 
-// Of reports whether this dispatcher holds the Lease for a Service ("namespace/name"), and so may call its steps. If not, the dispatcher
-// tries to acquire that Lease in the background.
+// Of reports whether this dispatcher is the one elected to call a Service ("namespace/name"). If not, it starts competing for the Service's
+// Lease in the background.
 func (l *Leads) Of(service string) bool {
 	h := fnv.New32a()
 	h.Write([]byte(service))

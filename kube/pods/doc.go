@@ -1,6 +1,6 @@
-// Package pods discovers which steps share a pod, so that chains of steps can run inside it. It needs no configuration, because
-// it looks at the pods that Services select. It also lists the pods behind every Service, for single calls. servers.go decides
-// when such a call may go straight to a pod.
+// Package pods discovers which steps share a pod, so that the pod's sidecar can call them one after another. It needs no configuration,
+// because it looks at the pods that Services select. It also lists the pods behind every Service, so that a dispatcher can call a pod
+// directly. servers.go decides when that is allowed.
 //
 //	Services ----------+
 //	EndpointSlices ----+--> informers --> Watcher --> Find (pure) --> Found

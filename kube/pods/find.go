@@ -94,7 +94,7 @@ func (f *finder) hosts(s *corev1.Service) []string {
 	return []string{base, base + ".svc", base + ".svc." + f.domain}
 }
 
-// pod adds p to f.carriers if it is usable and has a sidecar.
+// pod records p as a candidate for calling steps through its sidecar. If the sidecar is unusable, it records why.
 func (f *finder) pod(p *corev1.Pod) {
 	c, native := sidecarOf(p)
 	if c == nil || p.Labels[revisionLabel] != "" || !serving(p) {
@@ -159,7 +159,7 @@ func serving(p *corev1.Pod) bool {
 	return false
 }
 
-// portOf returns the port on which a sidecar accepts requests to run chains.
+// portOf returns the port on which a sidecar accepts dispatchers' requests.
 func portOf(c *corev1.Container) (int32, bool) {
 	for i := range c.Ports {
 		if p := &c.Ports[i]; p.Name == PortName && tcp(&p.Protocol) {
@@ -210,8 +210,8 @@ func (f *finder) slice(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// scanEndpoints learns two things from an EndpointSlice. One is our own zone: this way needs no permission to read nodes, and works before
-// our pod is ready. The other is which pods are terminating. We believe the first slice that says so, because other objects may lag.
+// scanEndpoints records which pods are terminating. One EndpointSlice that says so is enough, because other objects may lag. It also takes
+// this process's zone from its own endpoint. That needs no permission to read Nodes, and works before our pod is ready.
 func (f *finder) scanEndpoints(s *discoveryv1.EndpointSlice) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
@@ -270,7 +270,7 @@ func (f *finder) selects(service *corev1.Service, s *discoveryv1.EndpointSlice) 
 	return f.wanted(service)
 }
 
-// wanted reports whether a Service's annotation allows colocation.
+// wanted reports whether a Service's ColocateAnnotation lets us call its steps through the sidecar.
 func (f *finder) wanted(service *corev1.Service) bool {
 	switch v := service.Annotations[ColocateAnnotation]; v {
 	case "", "true":
@@ -283,7 +283,7 @@ func (f *finder) wanted(service *corev1.Service) bool {
 	}
 }
 
-// portsOf returns two numbers for a Service port: the port in URLs, and the port in the pods of s. ok is false if s does not expose it.
+// portsOf resolves the Service port p. Clients use "outside" in URLs, and the pods listen on "inside". ok is false if s lacks the port.
 func portsOf(service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) (outside, inside int32, ok bool) {
 	i := slices.IndexFunc(s.Ports, func(q discoveryv1.EndpointPort) bool {
 		return q.Name != nil && *q.Name == p.Name && tcp(q.Protocol)

@@ -56,14 +56,13 @@ type Objects struct {
 	Pods     []*corev1.Pod
 	// NoPods is set if Slices and Pods were not read.
 	NoPods bool
-	// NoSlipKey is true if NoPods was set because the process has no key to sign routing slips.
+	// NoSlipKey is true if NoPods was set because the process has no key to sign requests to sidecars.
 	NoSlipKey bool
 }
 
 // Found is the result of Find. It is immutable and contains no Kubernetes types.
 type Found struct {
-	// Map says which steps may be called in which pods. The zone of a pod, and of the process, is its
-	// node's zone.
+	// Map says which steps may be called in which pods. It also has the topology zone of each pod and of this process.
 	Map *colocate.Map
 	// Servers lists the pods behind all Services, with or without a sidecar.
 	Servers []servers.Service

@@ -109,8 +109,8 @@ func keepSlice(object any) (any, error) {
 	return out, nil
 }
 
-// keepPod is a cache transform that drops a Pod's unused fields. For a Pod without a sidecar, it keeps only the name, the weight,
-// and whether the Pod is in a mesh or on its host's network.
+// keepPod is a cache transform that drops a Pod's unused fields. If the Pod has no sidecar, little remains: its name, its load balancing
+// weight, and whether it uses a service mesh or the host network.
 func keepPod(object any) (any, error) {
 	p, ok := object.(*corev1.Pod)
 	if !ok {

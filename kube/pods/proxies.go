@@ -42,8 +42,7 @@ func keepMesh(p, kept *corev1.Pod) *corev1.Pod {
 type proxies struct {
 	all   bool // this process is in a mesh
 	hosts map[string]bool
-	// routes is the set of hosts that are Knative Services. The set "meshed" has the namespaces where any Knative revision has a Pod in a
-	// service mesh.
+	// routes holds the host names of Knative Services. meshed holds the namespaces in which some Knative pod is in a service mesh.
 	routes, meshed map[string]bool
 }
 
@@ -96,7 +95,7 @@ func (f *Found) IsKnative(address string) bool {
 	return f != nil && err == nil && f.proxies.routes[strings.ToLower(u.Hostname())]
 }
 
-// ServingInMesh reports whether a mesh includes this process, or any Pod of the namespace's Knative Services.
+// ServingInMesh reports whether this process, or any Knative Serving pod in the namespace, is in a service mesh.
 func (f *Found) ServingInMesh(namespace string) bool {
 	return f != nil && (f.proxies.all || f.proxies.meshed[namespace])
 }

@@ -49,7 +49,7 @@ func (f *finder) findServers(o Objects) {
 	}
 }
 
-// byURL returns why calling a pod directly might behave differently from calling the Service, or "".
+// byURL returns why calls must go through the Service's URL. It returns "" if calling a pod directly would behave the same.
 func (f *finder) byURL(s *corev1.Service, o *Objects) string {
 	for _, name := range []string{directAnnotation, ColocateAnnotation} {
 		if v := s.Annotations[name]; v != "" && v != "true" {
@@ -79,7 +79,7 @@ func (f *finder) byURL(s *corev1.Service, o *Objects) string {
 	return ""
 }
 
-// podsOf returns a Service's ready pods, keyed by the port in URLs, or a reason not to call them directly.
+// podsOf returns a Service's ready pods, keyed by the port that clients use. If they must not be called directly, doubt says why.
 func (f *finder) podsOf(s *corev1.Service, all []*discoveryv1.EndpointSlice, pods map[string]*corev1.Pod) (_ map[int32][]servers.Pod, doubt string) {
 	byPort := make(map[int32][]servers.Pod)
 	for _, p := range s.Spec.Ports {

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// The Watcher pauses between updates, because a rollout causes bursts of changes. It pauses nine times as long as the last update
-// took, which limits updates to a tenth of a CPU in a cluster of any size.
+// A rollout causes bursts of changes, so the Watcher pauses between updates. If an update took 100 ms, it pauses for 900 ms. That limits it
+// to a tenth of a CPU, however large the cluster is.
 const (
 	minPause = 50 * time.Millisecond
 	idleness = 9
@@ -34,8 +34,8 @@ type Watcher struct {
 	// NoPods disables watching Pods, for a process that cannot or need not read them. The Watcher then finds no steps that share
 	// a pod, but still reads the Services' annotations.
 	NoPods bool
-	// NoSlipKey is true if NoPods was set because the process has no key to sign routing slips. Granting the permission to read Pods would
-	// then not help.
+	// NoSlipKey is true if NoPods was set because the process has no key to sign requests to sidecars. Messages then name the missing key,
+	// and do not suggest granting access to Pods.
 	NoSlipKey bool
 	// Self is the pod of the process, as "namespace/name".
 	Self string

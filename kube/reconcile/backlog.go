@@ -18,8 +18,8 @@ func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backl
 	return channel.BacklogOf(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// left counts what must be dealt with before p's consumer group can be deleted: unacked events and dead letters. A missing group has none.
-// For a step that was cut from the end of its flow, the events retained for replay count too, because they must be moved first.
+// left counts the unacked events and dead letters that keep p's consumer group from being deleted. If an edit removed p's step from the end
+// of its flow, events kept for replay count too, because they must first move to a remaining step.
 func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	all, err := w.backlog(backend.ConfirmEmptySideLogs(ctx), p)
 	if isNotFound(err) {
@@ -35,8 +35,8 @@ func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	return remover.Retained(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// unsettledOf sums the unacked records of the given consumer groups. It looks up where each log is stored in the channel's status, because
-// our backend client (w.admin) may not have been told yet.
+// unsettledOf sums the unacked records of the given consumer groups. They belong to other channels, whose backends w.admin may not know
+// yet. So it takes the backends from each channel's status.
 func (w *work) unsettledOf(ctx context.Context, groups map[*v1alpha1.SidestepChannel][]channel.Group) (all backend.Lag, err error) {
 	on := make(map[string][]channel.Group)
 	for c, of := range groups {

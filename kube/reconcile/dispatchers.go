@@ -39,11 +39,11 @@ type want struct {
 	subscriptions map[types.UID]int64
 	// without lists the subscriptions that every dispatcher must have dropped.
 	without []types.UID
-	// Every dispatcher must use the backends in place for the channel's log, and must have opened the backend whose ID is in uses. Both
-	// are optional.
+	// place, if set, names the backends that every dispatcher must use for the channel's log. uses, if set, is the ID of a backend that
+	// every dispatcher must have opened.
 	place *dispatcherstatus.Place
 	uses  string
-	// shared means: wait until no dispatcher deletes payloads right after delivery, because another subscription may need them.
+	// shared requires every dispatcher to stop deleting payloads right after delivery, because a second subscription may need them.
 	shared bool
 	// partitions and workflows require every dispatcher to support partitioned logs and workflows, respectively.
 	partitions, workflows bool
@@ -55,11 +55,11 @@ type finding struct {
 	replicas int
 	// early is true if polling for this state began less than learnTime ago.
 	early bool
-	// These three name a dispatcher that has not caught up. It may not know the channel yet (unknown), may still accept the channel's
-	// events (unclosed), or may still use the channel (present).
+	// unknown names a dispatcher that does not know the channel yet. For a deleted channel, unclosed names one that still accepts its
+	// events, and present names one that still uses it at all.
 	unknown, unclosed, present string
-	// These two also name a dispatcher that has not caught up. It may not use the wanted backends yet (elsewhere), or may still delete
-	// payloads right after delivery (alone).
+	// elsewhere names a dispatcher that has not switched to the wanted backends. alone names one that still assumes a single subscription,
+	// and so deletes payloads right after delivery.
 	elsewhere, alone string
 	// former names a dispatcher that is too old to support partitions or workflows.
 	former string
@@ -191,8 +191,8 @@ func NewDispatchers(reader client.Reader, namespace string, labels map[string]st
 	}
 }
 
-// Await has the dispatchers polled in the background for whether they have reached the state w. It returns the latest result at once, or
-// nil if there is none yet. Call Done to stop the polling.
+// Await starts polling the dispatchers in the background, to see whether they have reached the wanted state. It does not block: it returns
+// the latest result, or nil if there is none yet. Call Done to stop the polling.
 func (r *Dispatchers) Await(key types.NamespacedName, w want) *finding {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,8 +282,8 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	return news
 }
 
-// record saves a new poll result and requeues the channel. It returns false without doing so if the result is unchanged, or the channel no
-// longer waits for w.
+// record saves a poll result and requeues the channel, and reports whether it did. It ignores a result that is unchanged, or that is
+// obsolete because Await or Done replaced or ended the wait meanwhile.
 func (r *Dispatchers) record(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
 	r.mu.Lock()
 	same := r.waiting[key] != w || w.found != nil && reflect.DeepEqual(w.found, f)
@@ -315,7 +315,7 @@ func (r *Dispatchers) ask(ctx context.Context, replicas []replica, keys []types.
 	return r.call(ctx, replicas, func(replica) *dispatcherstatus.Call { return call })
 }
 
-// loads polls the dispatchers for their load. Only one of them, given by reporter, is also asked for the backlog.
+// loads polls the dispatchers for their load. All would report the same backlog, so only the one named in reporter is asked for it.
 func (r *Dispatchers) loads(ctx context.Context, replicas []replica, reporter string) []reply {
 	return r.call(ctx, replicas, func(to replica) *dispatcherstatus.Call {
 		return &dispatcherstatus.Call{Load: true, Waiting: to.name == reporter}

@@ -19,9 +19,9 @@
 // A position is an entry in status.positions that tracks one subscription's consumer group. It is written before the group is
 // created, and becomes Active once the group exists. The subscription is ready when all dispatchers deliver to it.
 //
-// A subscription that is removed from spec.subscribers is drained first. Its group is deleted only after a grace period, because
-// Knative's controller sometimes loses an update and restores it later. A deleted channel stops accepting events, drains once no
-// other channel feeds it, and leaves the dispatchers' tables. Its log is then deleted behind a fence
+// A subscription that is removed from spec.subscribers is drained first. Its group is deleted only after a grace period, because Knative's
+// controller sometimes drops a subscription by mistake and restores it later. A deleted channel stops accepting events, and drains until it
+// is empty and no other channel sends to it. The dispatchers then forget it. Finally we block all writes to its log and delete the log
 // (internal/dispatcher/remover). The channels of a deleted flow drain together; see wholeflows.go.
 //
 // # Goroutines
@@ -36,11 +36,11 @@
 //   - The default for shortCircuit is stored in the status. A schema default would be filled into existing objects, and would
 //     override config-sidestep.
 //   - Knative leaves delivery.format out of spec.subscribers, so it is read from the Subscription.
-//   - Each step of a move rereads the channel from the API server, because a stale copy could recreate a deleted log.
-//   - The controller sweeps payloads, because it knows all groups, including those of removed subscriptions. A log gets a second
-//     group only after every dispatcher has stopped deleting its payloads early.
-//   - Steps begin before their event is stored only once every dispatcher supports it. An older one would run them again.
+//   - Each phase of a backend migration rereads the channel from the API server, because a stale copy could recreate a deleted log.
+//   - The controller deletes unused payloads, because it knows all groups, including those of removed subscriptions. While a log has one
+//     group, dispatchers may also delete a payload right after delivery. They must all stop that before a second group is created.
+//   - Calling a step before its event is stored stays off until every dispatcher supports it. An older one would call the step again.
 //   - Dispatchers do not restart themselves to apply a setting, because an operator may want to choose the time.
-//   - A rollback ends only when a pass finds no new events in side logs, because both releases run side by side. A newer release
-//     deletes the waiting-<hash> channels once they are empty and an hour old; an older release leaves them.
+//   - A rollback moves waiting events to temporary channels named waiting-<hash>. Dispatchers keep running meanwhile, so it repeats until
+//     it finds no more events. This release deletes those channels once they are empty and an hour old; an older release leaves them.
 package reconcile

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// notifyDropped announces that the events in a deleted channel's log are dropped, so that senders and callback URLs stop waiting for
-// answers. A failure does not block the deletion, because deleting may be the only way to free a full payload store.
+// notifyDropped is called when a deleted channel's events are dropped. It ends the waits for their answers, both by senders and at callback
+// URLs. A failure does not block the deletion, because deleting may be the only way to free a full payload store.
 func (w *work) notifyDropped(ctx context.Context) {
 	if w.settings.dropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
 		return // nobody to notify: the events were moved and not dropped, or nobody waits for them
@@ -38,8 +38,8 @@ func (w *work) notifyDroppedAt(ctx context.Context, p *v1alpha1.Position) error 
 	return notice.Tell(ctx, w.group(w.c, p), nameOf(&p.Subscriber))
 }
 
-// dropNotice returns a DropNotice, which tells waiting callers that their events were dropped. The caller must set its Backend. The notice
-// does nothing if the payload stores are not open yet.
+// dropNotice returns a DropNotice, which tells senders that wait for an answer that their events were dropped. Set its Backend before use.
+// It does nothing if the payload stores are not open yet.
 func (s *System) dropNotice(ctx context.Context) (n channel.DropNotice, _ error) {
 	room := s.room.Load()
 	if room == nil {

@@ -48,7 +48,7 @@ func (s *System) tryEarlySteps(ctx context.Context) (done bool, err error) {
 	return err == nil, err
 }
 
-// allKnowEarlySteps reports whether at least one dispatcher is running and all of them support starting steps early.
+// allKnowEarlySteps reports whether all dispatchers can start a step before its event is stored. It is false if none is running.
 func (s *System) allKnowEarlySteps(ctx context.Context) (bool, error) {
 	replicas, err := s.Dispatchers.replicas(ctx)
 	if err != nil {

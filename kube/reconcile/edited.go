@@ -25,8 +25,8 @@ import (
 //	[x, b]    the first Subscription is changed: an event that left x would go to b
 //	[x, a, b] all agree
 //
-// The controller therefore copies a changed Subscription to status.positions only when all Subscriptions match the Sequence.
-// While any entry in status.positions is out of date, dispatchers pause the whole flow; see watch.EditMost.
+// So we wait until all Subscriptions match the Sequence before we copy their changes from spec.subscribers to status.positions. While those
+// two lists differ on any channel, dispatchers pause the whole Sequence; see watch.EditMost.
 
 // After a Sequence is edited, we check every editPoll whether Knative has updated its Subscriptions. If that takes longer than
 // watch.EditMost, we slow down to lateEditPoll.
@@ -37,8 +37,8 @@ const (
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
-// holdEdit keeps a half-finished edit of a Sequence from taking effect. Until Knative has updated all the Sequence's Subscriptions, it
-// reverts the changed entries in next, the channel's new status.positions.
+// holdEdit keeps a half-finished edit of a Sequence from taking effect. The argument next is the status.positions about to be saved. Until
+// Knative has updated all the Sequence's Subscriptions, holdEdit puts the old entries back into it.
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {
@@ -102,8 +102,8 @@ func (r *Reconciler) endEdit(flow types.NamespacedName) {
 	delete(r.edits, flow)
 }
 
-// disagreement names the first Subscription or channel that does not match the Sequence's spec yet, or returns "" if all match. The string
-// argument is the common prefix of the Sequence's channel names.
+// disagreement names the first Subscription or channel that does not match the Sequence's spec yet, or returns "" if all match. The
+// Sequence's Subscriptions and channels are named <flow>-0, <flow>-1 and so on.
 func (w *work) disagreement(ctx context.Context, flow string) (string, error) {
 	namespace := w.c.Namespace
 	owner, _ := sequence.OwnerOf(w.c.Name)

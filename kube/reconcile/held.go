@@ -37,8 +37,8 @@ const moveTime = adminTimeout / 2
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// holdTime returns how long a removed subscription's events wait for an operator: as long as dead letters are kept. Zero means
-// that the events are dropped at once, for example because the namespace is over its quota.
+// holdTime returns how long we keep a removed subscription's undelivered events, so that an operator can decide about them. It equals the
+// retention of dead letters. Zero means dropping them at once, for example because the namespace is over its quota.
 func (w *work) holdTime() time.Duration {
 	own, _ := time.ParseDuration(w.c.Spec.KeepDeadLetters) // validated by the CRD
 	if w.c.Spec.KeepDeadLetters == "" {
@@ -84,8 +84,9 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 	return w.moveEvents(ctx, m, to)
 }
 
-// moveFromEachBackend empties an ordered log whose channel was deleted while moving between backends. That move will never finish, and an
-// ordered log is read only from its oldest backend. So each backend has to be emptied in turn.
+// moveFromEachBackend is moveEvents for an ordered channel that was deleted in the middle of a backend migration. Its events are spread
+// over several backends, and the migration will never finish. Reading an ordered log returns only the events on the oldest backend, so we
+// point the log at each backend in turn.
 func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
 	place := w.admin.Place(m.From.Log)
 	defer func() { err = errors.Join(err, w.admin.Set(m.From.Log, place)) }()
@@ -100,8 +101,8 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll moves a deleted channel's undelivered events to paused channels, where they wait for an operator. The argument late means that
-// the drain deadline has passed. Until then, holdAll only continues moves that have already begun.
+// holdAll moves a deleted channel's undelivered events to paused channels, where they wait for an operator. It starts new moves only if the
+// drain deadline has passed (late is true). It always continues the moves that have already begun.
 func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	if w.holdTime() == 0 {
 		return true, nil
@@ -191,16 +192,16 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	return c
 }
 
-// unusableHost stands in for a subscriber that cannot be used. No such host exists (RFC 2606).
+// unusableHost replaces an invalid subscriber's address in heldChannel. The name never resolves (RFC 2606).
 const unusableHost = "unusable-subscriber.invalid"
 
-// oldestAnnotation keeps the sweeper from deleting payloads that a removed subscription's events still need. It is set on the channel that
-// keeps those events, and says when the oldest was first stored.
+// oldestAnnotation is set on a channel that takes over a removed subscription's events. It says when the oldest of them was originally
+// stored. The moved copies look newer than they are, so without it the payload sweeper would delete their payloads.
 const oldestAnnotation = "sidestep.dev/oldest"
 
-// cleanUpHeld looks after a temporary channel that keeps the events left by a rollback or a removed subscription. It deletes the channel
-// once it is empty. A removed subscription's events are moved back if the subscription reappears, and dropped if they expire or the
-// namespace is over quota.
+// cleanUpHeld deletes w.c if it is a temporary channel that is no longer needed. Such a channel keeps the events left over from a rollback
+// or from a removed subscription, and normally stays until it is empty. If the removed subscription reappears, it gets its events back. If
+// they expire first, or the namespace exceeds its quota, they are dropped.
 func (w *work) cleanUpHeld(ctx context.Context) error {
 	ps := w.c.Status.Positions
 	if !isHeld(w.c) && w.c.Labels[returnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {
@@ -239,7 +240,8 @@ func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 	return w.isNeeded(ctx)
 }
 
-// moveBack returns the saved events to a removed subscription that has reappeared. It reports whether the move is complete.
+// moveBack checks whether the removed subscription whose events w.c keeps has been recreated. If so, it moves the events back to that
+// subscription. It reports whether all have been moved.
 func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	to := new(v1alpha1.SidestepChannel)
 	err = w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: w.c.Annotations[adminapi.RemovedAnnotation]}, to)

@@ -63,7 +63,7 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if err != nil {
 		return err
 	}
-	// A new installation has no applied config yet. Use config-sidestep itself, so that history is decided before the first run starts.
+	// A new installation has no config in sidestep-state yet. Read config-sidestep instead, so that history is on or off before any run.
 	if state.Empty() {
 		state.Config, _ = watch.Config(settings) // ignore the error, which followConfig reports
 	}
@@ -145,8 +145,8 @@ func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *co
 		scale.Spec.Replicas = replicas
 		return p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
 	}
-	// The "started" annotation with 0 replicas means that an operator has stopped the pod. A crash must not leave us in that state, so set
-	// the annotation after scaling up, and delete it before scaling down.
+	// We take 0 replicas plus the "started" annotation to mean that an operator stopped the pod. If we crash between our two writes, it
+	// must not look like that. So set the annotation after scaling up, and delete it before scaling down.
 	started := metav1.HasAnnotation(state.ObjectMeta, historyStartedAnnotation)
 	switch {
 	case run && started:

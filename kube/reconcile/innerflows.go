@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// inInnerFlows counts the events that c has sent to nested flows and still expects back. The channel c must be on its way out: either
-// deleted, or only keeping a removed subscription's events.
+// inInnerFlows counts the events that c has sent to nested flows and still expects back. Call it only for a deleted channel, or for a
+// temporary channel that keeps a removed subscription's events.
 func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (int64, error) {
 	if !c.Spec.AwaitFlows || remover.FlowOf(origin(c)) == (remover.Flow{}) {
 		return 0, nil

@@ -32,10 +32,10 @@ type stock struct {
 	// unowned lists the consumer groups that belong to no channel. The map below has the latest record count of each.
 	unowned inventory.List
 	records map[inventory.ID]count
-	// incomplete is true while a restore is still missing a subscription.
+	// incomplete is true while a backup is being restored and some of its subscriptions have not been recreated yet.
 	incomplete bool
-	// taken is the time of this snapshot's channel listing. The field "adopted" is when a subscription restored from a backup last took
-	// over its old consumer group, or else when the controller started.
+	// taken is when the channels were listed for this snapshot. adopted is the last time that a subscription restored from a backup took
+	// over its old consumer group. Initially it is the controller's start time.
 	taken, adopted time.Time
 }
 
@@ -94,7 +94,7 @@ func entriesOf(channels ...v1alpha1.SidestepChannel) inventory.List {
 	return inventory.Sorted(all)
 }
 
-// inventoryKeeper has the state of keepInventory.
+// inventoryKeeper holds what the keepInventory loop remembers between iterations.
 type inventoryKeeper struct {
 	*System
 	nextSearch map[string]time.Time // keyed by backend ID

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// join warns if spec.join cannot take effect, with a condition and a Kubernetes event on the Parallel's ingress channel. A warning is all
-// that we can do: Knative creates a Parallel's channels, and we cannot reject them.
+// join warns if spec.join, which merges the answers of a Parallel's branches, cannot take effect. It puts a condition and an event on the
+// Parallel's ingress channel. We cannot reject the mistake, because it is Knative that creates the channels.
 func (w *work) join(ctx context.Context) {
 	why, err := w.joinProblem(ctx)
 	manage := w.c.Conditions()
@@ -54,7 +54,7 @@ func (w *work) joinProblem(ctx context.Context) (string, error) {
 	return branchesProblem(branches), err
 }
 
-// branchesProblem returns why the branches of a Parallel cannot be joined as they are, or "".
+// branchesProblem returns why spec.join does not work with these branches of a Parallel, or "" if it does.
 func branchesProblem(branches []any) string {
 	if len(branches) > join.MaxSlots {
 		return fmt.Sprintf("spec.join has no effect: the Parallel has %d branches, and a join takes %d at most", len(branches), join.MaxSlots)

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. The channel's status is left unchanged,
-// so dispatchers keep publishing. The log is therefore created together with all its groups, so that none misses a record.
+// recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. Dispatchers keep publishing meanwhile. So
+// the log and all its groups are created in one call: a group added later would miss the first records.
 func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error {
 	if err := w.confirm(ctx); err != nil {
 		return err

@@ -77,8 +77,8 @@ func (w *work) moves() bool {
 	return p != nil && w.belongs() != "" && (p.Home != w.belongs() || placeOf(p, false).Moving())
 }
 
-// move performs the next step of moving the log to its configured backend; see swapbackend. Each step's result is saved in
-// status.place before it is used, and every dispatcher must apply it before the next step.
+// move advances the log's migration to its configured backend by one phase; see swapbackend. Each phase is saved in status.place before it
+// takes effect. The next phase begins only when every dispatcher has applied this one.
 func (w *work) move(ctx context.Context) error {
 	manage := w.c.Conditions()
 	if !w.moves() {
@@ -133,7 +133,7 @@ func (w *work) move(ctx context.Context) error {
 	return nil
 }
 
-// carryHeld moves the events of paused subscriptions to the new backend. Otherwise they would block the move.
+// carryHeld moves the events of paused subscriptions to the new backend. Nobody consumes them, so the old backend would never drain.
 func (w *work) carryHeld(ctx context.Context) error {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -171,8 +171,8 @@ func (w *work) groups() []string {
 	return names
 }
 
-// wantPlace makes a moving log wait for the dispatchers. It adds to the given requirements that all of them use the log's current
-// backends. It does nothing for a log that is not moving.
+// wantPlace adds what dispatchers must do while the log migrates between backends: use the backends in status.place. Before the migration
+// starts, they must also have opened the target backend.
 func (w *work) wantPlace(to *want) {
 	if !w.moves() {
 		return
@@ -202,8 +202,8 @@ func (w *work) endEarlyDeletion() (changed bool) {
 	return true
 }
 
-// mayMakeGroups reports whether it is safe to add consumer groups. It is not while any dispatcher still deletes payloads right after
-// delivery, because a new group would need those payloads too.
+// mayMakeGroups reports whether it is safe to add consumer groups. While a log has one group, dispatchers may delete each payload right
+// after delivery. A new group would need those payloads, so all dispatchers must stop doing that first.
 func (w *work) mayMakeGroups() bool {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyEnding {
 		return true

@@ -16,8 +16,8 @@ func (s *System) namesFlawed(flaw string) {
 	s.poke()
 }
 
-// runsOnce sets a warning condition if the channel should prevent duplicate runs but cannot. Duplicates are prevented by reserving each
-// run's name in the payload store, which not every store supports.
+// runsOnce sets a warning condition if the channel should prevent duplicate runs but cannot. We detect a duplicate by reserving the event's
+// source and id in the payload store, and not every store supports that.
 func (w *work) runsOnce() {
 	if flaw := w.settings.namesFlaw; flaw != "" && takesNames(w.c) {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "%s", flaw)

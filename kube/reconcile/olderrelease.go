@@ -25,15 +25,15 @@ func (s *System) announceOlderRelease(ctx context.Context) error {
 	})
 }
 
-// endOlderRelease ends rollback mode before its hour is up, if the dispatchers have been upgraded again. That matters because rollback
-// mode turns off side logs, which stalls late answers, joins and workflows.
+// endOlderRelease ends rollback mode early if the dispatchers have been upgraded again. The mode otherwise lasts an hour. It turns off the
+// extra logs in which events wait, and so stalls joins, workflows and steps that answer by callback.
 func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (ended bool, err error) {
 	revision, err := s.dispatchersRevision(ctx)
 	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
 		return false, err
 	}
-	// A new rollout does not prove an upgrade: it may be unfinished, or just a restart of the older release. So ask the dispatchers. Only
-	// upgraded ones support early steps.
+	// A new rollout does not prove an upgrade: it may be unfinished, or just a restart of the older release. So ask the dispatchers about a
+	// feature that the older release lacks.
 	if all, err := s.allKnowEarlySteps(ctx); !all {
 		return false, err
 	}

@@ -30,8 +30,8 @@ func (w *work) mayPartition() error {
 	return nil
 }
 
-// grow adds partitions if the spec asks for more than the log has, and ignores any other change to the count. The CRD rejects
-// such changes, but two successive edits can get past that check. The status changes in two steps:
+// grow adds partitions if the spec asks for more than the log has. It never removes any, and leaves ordered logs alone. The CRD forbids
+// both, but a user can lower the count by first unsetting it. The status changes in two steps:
 //
 //	place.growing: 12     the new partitions are created, each with all existing consumer groups
 //	place.partitions: 12  dispatchers start publishing to the new partitions

@@ -17,9 +17,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file keeps steps paused across an edit of their Sequence. A pause is an annotation on the step's channel. An edit may give the step
-// another channel, and Knative may delete the old one before we see it. So the controller keeps a list of the paused steps on the first
-// channel, and restores the annotations from it. The whole flow is paused meanwhile (see holdEdit), so no call slips through.
+// This file keeps paused steps paused when their Sequence is edited. A pause is an annotation on the step's channel. But channels are
+// numbered, so inserting or removing a step shifts the later steps to other channels. Knative may even delete the old channel before we see
+// the edit. So we keep a list of the paused steps on the first channel, and set the annotations from it after the edit. The Sequence
+// delivers nothing meanwhile (see holdEdit), so no paused step is called by accident.
 
 // pausesAnnotation holds a pauseRecord as JSON, while a step of the Sequence is paused.
 const pausesAnnotation = "sidestep.dev/paused-steps"
@@ -37,7 +38,7 @@ func (r pauseRecord) annotation() string {
 	return string(text)
 }
 
-// recordPauses saves the list of a Sequence's paused steps on its first channel, unless the Sequence is being edited.
+// recordPauses saves which steps of a Sequence are paused, in an annotation on its first channel. It does nothing during an edit.
 func (w *work) recordPauses(ctx context.Context) error {
 	first, err := w.stepChannel(ctx, 0)
 	if first == nil || first.Annotations[pausesAnnotation]+w.c.Annotations[adminapi.PausedAnnotation] == "" {
@@ -85,8 +86,8 @@ func (w *work) movePauses(ctx context.Context) error {
 	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
 }
 
-// maxPausedSteps limits the size of a pauseRecord, because users can overwrite the annotation that it is read from. It equals the engine's
-// limit for matching a flow's steps before and after an edit.
+// maxPausedSteps is the most steps that we accept in a pauseRecord, which comes from an annotation that users can overwrite. The engine has
+// the same limit when it compares a flow's steps before and after an edit.
 const maxPausedSteps = 128
 
 // readPauses returns the steps of w.c's Sequence and which of them are paused, or nil if a step is missing. It finds the steps by

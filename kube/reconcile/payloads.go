@@ -96,8 +96,8 @@ func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCh
 	return nil
 }
 
-// oldest returns when the oldest unacked record in a namespace was stored. It lists the channels without the cache, because a
-// stale status could point to a log's previous backend, and records on the new one would be missed.
+// oldest returns when the oldest unacked record in a namespace was stored. It reads the channels from the API server. A cached status might
+// not show that a log has moved to a new backend, and we would miss the records there.
 func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Client.List(ctx, &all, client.InNamespace(namespace)); err != nil {

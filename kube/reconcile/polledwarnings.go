@@ -39,7 +39,7 @@ func (r *Dispatchers) pollWarnings(ctx context.Context) {
 	r.replace(ctx, &r.notKept, listsIn(replies, func(a *dispatcherstatus.Answer) map[string][]string { return a.LimitsNotKept }))
 }
 
-// replace stores lists that are keyed by channel, and enqueues each channel whose list has changed.
+// replace overwrites *lists with the latest warnings, which are keyed by channel. It requeues each channel whose warnings changed.
 func (r *Dispatchers) replace(ctx context.Context, lists *map[string][]string, is map[string][]string) {
 	r.mu.Lock()
 	was := *lists

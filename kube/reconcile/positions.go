@@ -22,7 +22,7 @@ var states = [...]v1alpha1.PositionState{
 	remover.Held: v1alpha1.Held, remover.Moving: v1alpha1.Moving, remover.Leaving: v1alpha1.Leaving,
 }
 
-// advance moves a subscription's consumer group to the next state of its life cycle, based on f. It reports whether the state changed.
+// advance lets the state machine of package remover update p.State, say from Active to Draining. It reports whether the state changed.
 func advance(p *v1alpha1.Position, f remover.Facts, now time.Time) bool {
 	was := p.State
 	p.State = states[remover.State(slices.Index(states[:], was)).Next(f)]

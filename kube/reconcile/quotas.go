@@ -89,7 +89,7 @@ func (s *System) checkQuotas(ctx context.Context) {
 	}
 }
 
-// oneNamespace reports whether all channels are in the same namespace. If so, quotas need not leave storage free for other namespaces.
+// oneNamespace reports whether all channels are in one namespace. Quotas then need not reserve a share of the storage for others.
 func (s *System) oneNamespace() bool {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Reader.List(context.Background(), &all, client.UnsafeDisableDeepCopy); err != nil {

@@ -199,7 +199,7 @@ func (w *work) keep(ctx context.Context) error {
 	}
 	w.c.Conditions().InitializeConditions()
 	if w.c.Status.ObservedGeneration == 0 {
-		// Record the short-circuit default when a channel is created, so that a later change of that default does not affect it.
+		// This channel is new. Pin today's default for spec.shortCircuit, so that a release with another default does not affect it.
 		w.c.Status.DefaultShortCircuit = v1alpha1.Always
 	}
 	w.c.Status.ObservedGeneration = w.c.Generation

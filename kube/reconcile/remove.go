@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// remove drains a deleted channel and then deletes its log. While it drains, dispatchers deliver its events but accept no new ones from
-// outside. Clearing status.backend ends that.
+// remove drains a deleted channel and then deletes its log. While it drains, dispatchers deliver its stored events but accept no new ones
+// from outside. Afterwards we clear status.backend, which tells the dispatchers to forget the channel.
 func (w *work) remove(ctx context.Context) error {
 	if !controllerutil.ContainsFinalizer(w.c, Finalizer) {
 		w.forget(w.key())
@@ -127,7 +127,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
-	// In a terminating namespace the steps are deleted too, so give up once delivery stalls.
+	// A terminating namespace loses its subscribers too, so the channel may never drain. If delivery stalls, treat the deadline as passed.
 	late = late || ends && w.stuck(left+broker.Records) && fed == "" && !open
 	next := remover.Draining.Next(remover.Facts{
 		Left: left > 0, Growing: (growing || together) && !late, Late: late, Shared: true, Dropped: ends || w.holdTime() == 0,
@@ -173,8 +173,8 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// deleteLog deletes a drained channel's log, and reports whether the log is gone. New events may have arrived meanwhile. Before the drain
-// deadline, draining then resumes. After it, they are dropped, or saved in a paused channel for an operator.
+// deleteLog deletes a drained channel's log, and reports whether the log is gone. If new events have arrived, the channel goes back to
+// draining. If the drain deadline has passed, they are instead dropped, or moved to a paused channel for an operator.
 func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	ends, err := w.ending(ctx)
 	if err != nil {
@@ -215,8 +215,8 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	return false, w.save(ctx)
 }
 
-// isLate reports whether a deleted channel has run out of time to drain. There is no time limit if the channel was deleted
-// because steps were removed from its flow.
+// isLate reports whether a deleted channel's drain deadline has passed. A channel that was deleted because an edit shortened its Sequence
+// or Parallel has no deadline.
 func (w *work) isLate(ctx context.Context) (bool, error) {
 	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
 		return isHeld(w.c), nil
@@ -288,7 +288,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// These senders are Triggers or workflows, which may never be deleted. So wait only until they have no unacked events.
+	// Triggers and workflows may outlive this channel, so we cannot wait for their deletion. Wait only until they have no unacked events.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err

@@ -16,8 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// restoreWait is how long delivery waits for the rest of a backup to be restored, counted from the last restored subscription. Delivering
-// earlier would lose a missing Trigger's events, or leave a nested flow with no caller to return to.
+// restoreWait limits how long delivery stays paused while a backup is restored. Each restored subscription restarts the timer. We pause
+// because objects come back one by one. A Trigger that is not back yet would miss events, and a nested flow could not return its answer to
+// an outer flow that is not back yet.
 const restoreWait = 10 * time.Minute
 
 func owns(ps []v1alpha1.Position, group string) bool {
@@ -56,8 +57,8 @@ func (w *work) restorePlace(ctx context.Context) error {
 	return w.locate(ctx)
 }
 
-// adoptGroups lets each new subscription take over the consumer group of an earlier subscription with the same name. This happens
-// after a restore, for example.
+// adoptGroups lets each new subscription take over the consumer group of an earlier subscription with the same name. For example, a
+// subscription restored from a backup has a new UID, but its events are still in the group named after the old UID.
 func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error {
 	if len(fresh) == 0 {
 		return nil
@@ -90,8 +91,8 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 	return nil
 }
 
-// restoreSettings gives a channel restored from a backup two things that its manifests lack. One is its pause annotation. The other is the
-// event filters of earlier workflow definitions, which waiting runs still use.
+// restoreSettings is for a channel restored from a backup. It copies from the inventory what the manifests lack: the pause annotation, and
+// the event filters of earlier workflow definitions. Runs that began under those definitions still need the filters.
 func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	next := w.stored.DeepCopy()
 	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {
@@ -120,8 +121,8 @@ func (w *work) hasUnowned(l inventory.List) bool {
 	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !owns(w.c.Status.Positions, e.Group) })
 }
 
-// endRestore starts delivery for subscriptions restored from a backup, once the backup's other flows are back too. Until then, a condition
-// says what they wait for.
+// endRestore lets subscriptions that were restored from a backup start delivering. It waits until all the backup's subscriptions exist
+// again, or restoreWait has passed. Meanwhile the Restored condition explains the wait.
 func (w *work) endRestore() {
 	is, manage, ps := w.settings.stock.get(), w.c.Conditions(), w.c.Status.Positions
 	restoring := slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.Restoring })
@@ -143,8 +144,8 @@ func (w *work) endRestore() {
 	_ = manage.ClearCondition(v1alpha1.ConditionRestored)
 }
 
-// leaveLog cleans up after a deleted channel whose log must stay, because it has events for subscriptions that may yet be restored. It
-// deletes only the channel's own consumer groups, and reports whether they are gone.
+// leaveLog deletes a deleted channel's consumer groups but keeps its log, and reports whether the groups are gone. It is used when the log
+// also has events for other subscriptions, which may yet be restored from a backup.
 func (w *work) leaveLog(ctx context.Context, drop func()) (bool, error) {
 	if drop != nil {
 		drop()

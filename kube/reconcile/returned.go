@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// A rollback moves a subscription's waiting events from its side logs to a new "rollback channel" with only that subscription. If
-// they went back to the original channel, its other subscriptions would receive them a second time.
+// Events that wait, for example for a retry, are in extra logs that an older release cannot read. A rollback moves them to a temporary
+// channel with only their subscription. In the original channel, the other subscriptions would receive them a second time.
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/waiting-<hash>   deleted once it is empty
 const (
@@ -28,13 +28,13 @@ const (
 	// channel that they came from.
 	returnedLabel = watch.ReturnedLabel
 	waitedFor     = "sidestep.dev/waited-for"
-	// returnedReady limits the wait for a rollback channel's log to be created.
+	// returnedReady is how long a rollback waits for the controller to create the log of a temporary channel.
 	returnedReady = time.Minute
-	// returnedStays is how long a channel that a rollback created is kept even if it is empty. The rollback may not have filled it yet.
+	// returnedStays is the minimum lifetime of a temporary channel. It starts empty, and must not be deleted before the rollback fills it.
 	returnedStays = olderReleaseStays
 )
 
-// returned creates the channels that receive waiting events during a rollback.
+// returned creates a rollback's temporary channels. They take the events from logs that an older release cannot read.
 type returned struct {
 	*Rollback
 	made map[string]*channel.Channel
@@ -66,8 +66,8 @@ func (r *returned) log(ctx context.Context, log, uid string, answers bool) (*cha
 	return nil, nil // the subscription no longer exists
 }
 
-// returnedChannel builds an ordinary channel from which an older release can deliver p's waiting events after a rollback. With answers
-// set, the channel is for p's replies that still have to be forwarded.
+// returnedChannel builds a rollback's temporary channel for the subscription p. If answers is true, the channel is for replies that the
+// subscriber has already given. It then calls no subscriber, and only forwards them.
 func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key string, answers bool, retries int) *v1alpha1.SidestepChannel {
 	sum := sha256.Sum256([]byte(key))
 	sub := watch.Current(from, p).DeepCopy()
@@ -83,7 +83,7 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 		sub.Delivery.Format = &json // set it here, as the new channel has no Subscription to read the format from
 	}
 	if *sub.Delivery == (eventingduckv1.DeliverySpec{Format: sub.Delivery.Format}) {
-		// Set the retries explicitly. By default the older release allows only one attempt, which these events have already used.
+		// These events have already failed once, and by default the older release does not retry. So set the retries explicitly.
 		n := int32(retries)
 		sub.Delivery.Retry = &n
 	}

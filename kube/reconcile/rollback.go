@@ -32,8 +32,8 @@ const (
 	progressInterval = 10 * time.Second
 )
 
-// Rollback prepares a running installation for a release before version 0.1. Those releases do not support side logs, and connect
-// to the store without TLS.
+// Rollback prepares a running installation for a downgrade to a release before 0.1. Those releases connect to the store without TLS. They
+// also cannot read side logs, the extra logs that hold a step's waiting events and dead letters.
 //
 //  1. It announces the rollback in sidestep-state.
 //  2. It waits until every dispatcher has stopped adding events to side logs, and accepts a store without TLS.
@@ -45,7 +45,7 @@ type Rollback struct {
 	System *System
 	// ClusterDomain and Dispatcher have the same meaning as in Reconciler.
 	ClusterDomain, Dispatcher string
-	// Letters receives the stored dead letters; see channel.Rollback.
+	// Letters, if not nil, receives a copy of the stored dead letters as JSON CloudEvents, one per line.
 	Letters io.Writer
 	// Progress receives a line of text whenever the rollback has to wait.
 	Progress io.Writer
@@ -98,8 +98,8 @@ func (rb *Rollback) Downgrade(ctx context.Context) error {
 	return backends.Downgrade(ctx, state.Backends, rb.System.Servers.Open, rb.Progress)
 }
 
-// refuseNew refuses a rollback while there are workflows, Brokers or partitioned channels. An older release
-// accepts events for workflows and Brokers and loses them, and delivers only one partition of a channel.
+// refuseNew returns an error if the installation uses features that an older release lacks. That release would lose the events of workflows
+// and Brokers, deliver only one partition of a channel, and not find events restored from a backup.
 func (rb *Rollback) refuseNew(ctx context.Context) error {
 	var all v1alpha1.SidestepChannelList
 	if err := rb.System.Client.List(ctx, &all); err != nil {
@@ -259,7 +259,7 @@ func (rb *Rollback) engine(ctx context.Context, state *clusterbackends.State) (*
 // keepsForever is longer than any configured retention of dead letters.
 const keepsForever = 100 * 365 * 24 * time.Hour
 
-// place tells the combined backend which backends each channel's log is on.
+// place tells our backend client where each channel's log is stored.
 func (rb *Rollback) place(ctx context.Context) error {
 	var all v1alpha1.SidestepChannelList
 	if err := rb.System.Client.List(ctx, &all); err != nil {

@@ -77,7 +77,7 @@ type reported struct {
 	*dispatcherstatus.Load
 }
 
-// handSet is a manually set replica count for which the API server has no timestamp.
+// handSet remembers a replica count that somebody set manually. The API server does not always record when, so we keep the time.
 type handSet struct {
 	who    string
 	number int32
@@ -125,7 +125,7 @@ func (s *Scaler) Start(ctx context.Context) error {
 	}
 }
 
-// forget resets the Scaler's history and metrics, because something else may have scaled the dispatchers in the meantime.
+// forget clears the Scaler's past samples and its metrics. They no longer apply once the Scaler stops or its limits change.
 func (s *Scaler) forget() {
 	s.past, s.seen, s.reporter, s.lastMessage = capacity.Past{}, nil, "", ""
 	s.wanted.Reset()
@@ -229,8 +229,8 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
 	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
-		// managedFields does not say who set the replica count, as happens after Helm 4 applies a Deployment without one. So assume manual
-		// scaling whenever the count differs from the last one we knew.
+		// No field manager owns spec.replicas. That happens after Helm 4 applies a Deployment that omits the field. We cannot tell who set
+		// the count, so treat any change that we did not make as manual.
 		if s.number == *d.Spec.Replicas {
 			byHand = s.byHand
 		} else if s.number != 0 {

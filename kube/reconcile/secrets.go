@@ -21,8 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// These Secrets are shared by an installation's processes. The controller generates their contents, because a value in the
-// install manifest would be public.
+// Sidestep's processes share these Secrets. The controller generates their contents, because a password or key shipped in the install
+// manifest would be known to everyone.
 const (
 	// StoreSecret is the built-in store's Secret. It has the clients' password (PasswordKey), the certificates that clients trust
 	// (TrustKey), and the store's own certificate, which package ring rotates.
@@ -141,8 +141,8 @@ func renewCertificate(s *corev1.Secret, hosts []string, now time.Time) (err erro
 	return err
 }
 
-// renewStore updates the built-in store's Secret, and decides whether the store requires TLS. Older releases have no TLS, so it stays
-// optional while any of their pods run or a rollback is announced.
+// renewStore updates the built-in store's Secret, and decides whether the store requires TLS. Older releases connect without TLS. So TLS
+// stays optional while any of their pods run, or while a rollback is announced (older is true).
 func renewStore(s *corev1.Secret, hosts []string, now time.Time, u users, older bool) error {
 	fill(s, PasswordKey)
 	if err := renewCertificate(s, hosts, now); err != nil {

@@ -168,7 +168,7 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			// Take the generation from the spec. The copy in the status (p.Subscriber) is held back while a Sequence is being edited.
+			// Take the generation from the spec, because the copy in p.Subscriber is not updated until an edit of the Sequence is complete.
 			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation
 		case v1alpha1.Moving, v1alpha1.Leaving:
 			out.without = append(out.without, types.UID(p.GroupName()))
@@ -226,8 +226,8 @@ func (w *work) attend(ctx context.Context) {
 	}
 }
 
-// waits reports whether the channel needs the dispatchers to catch up, for example before a subscription is ready or a group can be
-// deleted. If was is not nil, it is checked in place of status.subscribers.
+// waits reports whether the channel is waiting for the dispatchers, for example to pick up a new subscription or drop a removed one. The
+// argument has the subscribers' statuses to judge by. If it is nil, status.subscribers is used.
 func (w *work) waits(was map[types.UID]eventingduckv1.SubscriberStatus) bool {
 	if was == nil {
 		was = make(map[types.UID]eventingduckv1.SubscriberStatus)

@@ -36,9 +36,9 @@ import (
 // stepPoll is the pause before a step's object is read again after a failure.
 const stepPoll = time.Second
 
-// steps copies each step's annotations into status.positions, and reports whether any changed. They come from objects that dispatchers may
-// not read. If a read fails, an existing subscription keeps its old copy. For a new one that is an error, because it must not get events
-// without its settings.
+// steps copies the annotations of each subscriber's object, such as a Service, into status.positions, and reports whether any changed.
+// Dispatchers need the copy because they have no permission to read those objects. If a read fails, an existing subscription keeps its old
+// copy. A new subscription must not get events without its settings, so steps returns the error.
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -59,7 +59,7 @@ func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	return changed, nil
 }
 
-// step returns the up-to-date value for p.Step.
+// step finds the object that p's subscriber refers to and reads its annotations. The result is the new value for p.Step.
 func (w *work) step(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Step, error) {
 	s, step := watch.Current(w.c, p), p.Step.DeepCopy()
 	if step == nil || step.Generation != s.Generation || step.Ref != nil && step.URL != s.SubscriberURI.String() {

@@ -70,11 +70,11 @@ type System struct {
 	Client    client.Client
 	Namespace string
 	Servers   Servers
-	// Keys holds the keys that sign and verify payload claims.
+	// Keys holds the keys that sign and verify references to stored payloads.
 	Keys        *claimcheck.Keys
 	Dispatchers *Dispatchers
-	// Deployment names the dispatchers' Deployment, whose rollouts tell us that a rollback is over. If it is "", rollback mode always
-	// lasts its full hour.
+	// Deployment names the dispatchers' Deployment. We watch its rollouts to notice an upgrade after a rollback, and then end rollback mode
+	// early. If it is "", that mode always lasts an hour.
 	Deployment string
 	// Roll is used if Dispatchers is nil.
 	//
@@ -113,7 +113,7 @@ type System struct {
 	problem  error
 	spent    map[string]spent // keyed by namespace; replaced, never modified
 	diskFull bool             // the built-in store's disk is full
-	// namesFlaw is the reason why the payload store cannot reserve unique names, or "".
+	// namesFlaw says why the payload store cannot be used to detect duplicate runs. It is "" if the store can.
 	namesFlaw string
 }
 

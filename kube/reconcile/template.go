@@ -47,7 +47,7 @@ func (w *work) template(ctx context.Context) {
 }
 
 // departs compares the channel with the channelTemplate of its owner, such as a Sequence. It returns a reason and a message for a
-// condition, or an empty message if they match. The result for an owner that was never edited is cached for all its channels.
+// condition, or an empty message if they match. An owner that was never edited is fetched only once for all its channels.
 func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reason, why string, err error) {
 	gv, err := schema.ParseGroupVersion(owner.APIVersion)
 	if err != nil || !strings.HasSuffix(gv.Group, "knative.dev") {
@@ -92,8 +92,8 @@ func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reaso
 // maxTemplates limits the size of Reconciler.templates. When that cache is full, it is cleared.
 const maxTemplates = 50_000
 
-// firstTemplate looks up the cached warning about unknown fields in the channelTemplate of a channel's owner, such as a Sequence. Only
-// owners that were never edited are cached. The boolean is false on a miss.
+// firstTemplate returns the cached warning about unknown fields in an owner's channelTemplate, and false if nothing is cached. The cache
+// covers only the owner's first generation, so the result does not apply after an edit.
 func (w *work) firstTemplate(owner types.UID) (unknown string, read bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// authorized is a barrier for concurrent requests that would revoke each other's permissions. It delays their bodies until all
-// are authorized. This works because the API server authorizes a request from its headers, before it asks for the body:
+// authorized lets concurrent API requests succeed although each revokes the permission for the others. The API server authorizes a request
+// from its headers, and only then asks for the body. So we send no body until it has asked for all of them:
 //
 //	PATCH ServiceAccount, Expect: 100-continue      --> 100 Continue --.
 //	PATCH ClusterRole, Expect: 100-continue         --> 100 Continue --+--> all bodies are sent

@@ -57,8 +57,8 @@ func (w *work) traps(ctx context.Context) {
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))
 }
 
-// annotationsOf returns the name and annotations of the object that p's step calls, such as a Service. The name is "" if the channel's
-// namespace has no such object.
+// annotationsOf looks up the object behind p's subscriber. It returns a description such as "Service greet", and the object's annotations.
+// The description is "" if no such object is found in the channel's namespace.
 func (w *work) annotationsOf(ctx context.Context, p *v1alpha1.Position) (object string, _ map[string]string) {
 	if s := p.Step; s != nil && s.Ref != nil {
 		return s.Ref.Kind + " " + s.Ref.Name, s.Annotations

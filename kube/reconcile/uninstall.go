@@ -19,16 +19,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Uninstalling is a finalizer that keeps the controller running during an uninstall, since only the controller can remove the channels'
-// finalizers. It goes on the controller's own Deployment, ServiceAccount and roles. It is there only while a controller runs to remove it
-// again, so it cannot block deletion forever.
+// Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. It keeps the controller running during an
+// uninstall, because nobody else would remove the channels' finalizers. A controller that is scaled to zero removes this finalizer as it
+// stops, so that it cannot block a later deletion forever.
 const Uninstalling = "messaging.sidestep.dev/uninstall"
 
 const (
 	uninstallPoll    = 2 * time.Second
 	uninstallTimeout = 20 * time.Second
-	// uninstallOrder is how long we wait for the CRD's deletion after our Deployment's has begun. Helm deletes the Deployment first, so
-	// only then can we tell whether this is an uninstall.
+	// uninstallOrder is how long we wait to see whether the deletion of our Deployment is part of an uninstall. An uninstall also deletes
+	// the CRD, but Helm deletes the Deployment first.
 	uninstallOrder = 10 * time.Second
 )
 
@@ -54,9 +54,8 @@ type Uninstall struct {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (u *Uninstall) NeedLeaderElection() bool { return true }
 
-// own returns the controller's own objects, which get the Uninstalling finalizer, in the order in which we release them. First come the
-// objects that nothing depends on (leaves), then the Deployment. The ServiceAccount and cluster RBAC (rights) go last, because we need
-// them to remove finalizers.
+// own returns the controller's objects that get the Uninstalling finalizer. The finalizer must be removed in the order of the results.
+// "rights" comes last, because those objects give us the permission to remove finalizers. Nothing depends on "leaves".
 func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unstructured.Unstructured, rights []*unstructured.Unstructured) {
 	rbac := schema.GroupVersion{Group: "rbac.authorization.k8s.io", Version: "v1"}
 	object := func(gvk schema.GroupVersionKind, namespace string) *unstructured.Unstructured {
@@ -130,8 +129,9 @@ func (u *Uninstall) check(ctx context.Context) error {
 	return u.letGo(ctx)
 }
 
-// end runs at shutdown, and removes our finalizers if no controller will run again. It may have to finish the uninstall first, within the
-// termination grace period. That is because a foreground deletion, as by Argo CD, stops the pod before its Deployment is gone.
+// end runs at shutdown. If the Deployment is deleted or scaled to zero, no controller will follow us, so end removes our finalizers. A
+// foreground deletion, which Argo CD uses, stops this pod despite the Deployment's finalizer. In that case end first has to finish the
+// uninstall, within the termination grace period.
 func (u *Uninstall) end(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, uninstallTimeout)
 	defer cancel()
@@ -184,8 +184,8 @@ func (u *Uninstall) keep(ctx context.Context) error {
 	return nil
 }
 
-// release lets an uninstall proceed, by removing our finalizer from all channels. "left" counts the channels that still had the finalizer.
-// If only the controller is being deleted, and the CRD stays, release changes nothing and returns alone=true.
+// release lets an uninstall proceed. It removes our finalizer from all channels, and returns how many still had it. If the CRD is not being
+// deleted, this is no uninstall: release then changes nothing and returns alone=true.
 func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err error) {
 	crd := &unstructured.Unstructured{}
 	crd.SetGroupVersionKind(schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"})
@@ -217,11 +217,11 @@ func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err erro
 	return left, false, nil
 }
 
-// letGo removes our finalizer from the controller's objects. It ignores the cancellation of ctx, because Kubernetes stops this
-// process once the Deployment loses its finalizer. A failure after that point is not retried.
+// letGo removes our finalizer from the controller's objects. Kubernetes stops this process as soon as the Deployment loses its finalizer,
+// so letGo ignores the cancellation of ctx. Nobody retries a failure after that point.
 //
-// The ServiceAccount, ClusterRole and ClusterRoleBinding come last. Losing any of them revokes the permission to patch the other
-// two, so all three requests are authorized before any takes effect.
+// The ServiceAccount, ClusterRole and ClusterRoleBinding come last. Once one is gone, we may no longer patch the other two. So we have the
+// API server authorize all three patches before it applies any; see authorizeTogether.
 func (u *Uninstall) letGo(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), uninstallTimeout)
 	defer cancel()

@@ -111,8 +111,8 @@ func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entr
 	return is, nil
 }
 
-// countUnowned counts the records in each consumer group, reusing recent counts from was. It returns the groups that still exist, and
-// their counts.
+// countUnowned returns those of the given consumer groups that still exist, and the number of records in each. The last argument is the
+// previous result. Its counts are reused until they are countInterval old.
 func (s *System) countUnowned(ctx context.Context, groups inventory.List, was map[inventory.ID]count) (inventory.List, map[inventory.ID]count) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout) // groups that are not counted in time are left for the next call
 	defer cancel()
@@ -125,14 +125,14 @@ func (s *System) countUnowned(ctx context.Context, groups inventory.List, was ma
 		if err == nil {
 			counts[e.ID] = count{is.records, s.now()}
 		}
-		// Forget groups that no longer exist. If counting failed, keep the group, except for a removed subscription whose log was moving
-		// between backends. Its old backend may never come back; see work.abandon.
+		// Forget a group that no longer exists. Also forget one that we cannot count if its subscription was removed during a backend
+		// migration, because the old backend may be gone for good; see work.abandon.
 		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
 	}), counts
 }
 
-// oldestUnowned returns when the oldest record that belongs to no flow was stored. Its flow may yet be restored from a backup, so all
-// payloads and signing keys since then must be kept.
+// oldestUnowned returns the time of the oldest record in the consumer groups that no channel owns. Their channels may yet be restored from
+// a backup, so payloads and signing keys from that time on must be kept.
 func (s *System) oldestUnowned(ctx context.Context, namespace string, channels []v1alpha1.SidestepChannel) (oldest time.Time, _ error) {
 	for _, e := range s.stock.get().all.Without(entriesOf(channels...)) {
 		if namespace != "" && !strings.HasPrefix(e.Log, namespace+"/") {

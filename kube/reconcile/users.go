@@ -9,8 +9,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// users lists the pods of a Sidestep installation. We recognize an older release's pod by its mounts: it lacks the Secret entries that
-// newer releases added.
+// users lists the pods of a Sidestep installation, to find out whether any runs an older release. Such a pod does not mount the Secret keys
+// that newer releases added.
 type users []corev1.Pod
 
 func usersOfSecrets(ctx context.Context, c client.Reader, namespace string) (users, error) {
@@ -28,8 +28,8 @@ func (u users) allTake(secret, key string) bool {
 	return !slices.ContainsFunc(u, func(p corev1.Pod) bool { return mounts(&p, secret, "") && !mounts(&p, secret, key) })
 }
 
-// replaced reports whether the controller is being upgraded, judging by whether its pods run different images. Unlike other pods, a
-// controller mounts whole Secrets, so the keys that it mounts do not reveal its release.
+// replaced reports whether the controller's pods run different images, which means that an upgrade is under way. Other pods reveal their
+// release by the Secret keys that they mount, but the controller mounts whole Secrets.
 func (u users) replaced() bool {
 	image := ""
 	for i := range u {

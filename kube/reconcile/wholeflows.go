@@ -18,18 +18,18 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The channels of a deleted Sequence or Parallel drain together. If any channel has events left, every channel is replaced by a
-// "holding" channel, which takes over any leftover events. Dispatchers use the holding channels to let the events finish the
-// flow.
+// The channels of a deleted Sequence or Parallel drain together, because an event in one of them must still pass through the later ones. If
+// any has events left at the deadline, each is replaced by a temporary "holding" channel, which takes over its events. The flow thus stays
+// complete, and the events can still finish it.
 //
-// When a flow is shortened, the steps cut from its end are called "lost", and their channels drain until they are empty. If the
-// flow is lengthened again meanwhile, Knative must create a new channel with the same name as a draining one. To free the name,
-// the events move to a holding channel, and from there to the new channel.
+// An edit can also shorten a flow. The steps cut from its end are called "lost", and their channels drain until they are empty. If another
+// edit adds steps meanwhile, Knative needs the name of a draining channel for a new one. To free the name, we move the events to a holding
+// channel, and later from there to the new channel.
 
-// lostPoll is how often we check on a step that was cut from its flow, once it has been draining for longer than dispatch.drainOnDelete.
+// lostPoll is how often we check a step that an edit removed and that is still draining after the usual deadline (dispatch.drainOnDelete).
 const lostPoll = 2 * time.Second
 
-// origin returns the name of the channel whose leftover events c holds. For an ordinary channel it returns c.Name.
+// origin returns c.Name, unless c is a temporary channel for another channel's leftover events. Then it returns that channel's name.
 func origin(c *v1alpha1.SidestepChannel) string {
 	if isHeld(c) {
 		return c.Annotations[adminapi.RemovedAnnotation]
@@ -43,8 +43,7 @@ type flowChannels struct {
 	deleted, held []*v1alpha1.SidestepChannel
 }
 
-// flow returns the other channels of w.c's Sequence or Parallel. A channel that keeps a deleted channel's leftover events counts as part
-// of the deleted channel's flow.
+// flow returns the other channels of w.c's Sequence or Parallel. That includes the temporary channels that keep the flow's leftover events.
 func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	of := remover.FlowOf(origin(w.c))
 	if of == (remover.Flow{}) {
@@ -96,8 +95,8 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 	return false, nil
 }
 
-// flowDrains reports whether the channel's flow is deleted but still has events elsewhere: in its other channels, or in nested flows that
-// it called.
+// flowDrains reports whether w.c belongs to a deleted Sequence or Parallel that still has events under way. It checks the flow's other
+// channels, and the nested flows that w.c has called.
 func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil || isHeld(w.c) {
@@ -110,30 +109,30 @@ func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	return n > 0, err
 }
 
-// flowIsHeld reports whether w.c's flow was deleted with events left over. Those events are in temporary channels, or will be moved there.
+// flowIsHeld reports whether w.c's flow was deleted with events left over. If so, w.c needs a temporary replacement even if it is empty, so
+// that those events can still pass through its step.
 func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	if drains, err := w.flowDrains(ctx); err != nil || drains {
 		return drains, err
 	}
-	// The events may just have been moved to a new channel for leftovers, which the check above did not see. So list the flow's channels
-	// again.
+	// The events may have moved to a new temporary channel after flowDrains listed the channels. So list them again.
 	f, err := w.flow(ctx)
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether w.c must stay although it is empty. It stands in for one channel of a deleted flow, so events from the flow's
-// other channels may still have to pass through it.
+// isNeeded reports whether the empty temporary channel w.c must stay. It replaces one channel of a deleted flow. While the flow's other
+// channels have events, those may still have to pass through w.c.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {
 		return false, err
 	}
 	others := slices.Concat(f.deleted, f.held)
-	// Check the other channels twice and w.c last, so as not to miss an event that moves between channels during the check.
+	// An event can move into a channel that we have just found empty. To catch it, check the other channels twice, and w.c last.
 	return w.haveEvents(ctx, append(slices.Concat(others, others), w.c))
 }
 
-// isLost reports whether the given step or branch has been cut from the end of a Sequence or Parallel that still exists.
+// isLost reports whether an edit has shortened a Sequence or Parallel so that the given step or branch no longer exists.
 func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (bool, error) {
 	if part.Flow == "" {
 		return false, nil
@@ -151,8 +150,8 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 	return err == nil && part.Number >= len(parts), err
 }
 
-// saveRetained rescues the events that step p keeps for replay (spec.retain) before p is deleted, by moving them to the flow's first step.
-// Dispatchers normally do this, but may run out of time if the flow is shortened and quickly lengthened again.
+// saveRetained runs before the subscription p is deleted. It moves the events that p keeps for replay (spec.retain) to the flow's first
+// step. Dispatchers normally do that while p drains. But draining is cut short if an edit soon adds a step in p's place.
 func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
 	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
 	if w.c.Spec.Retain == "" || part.Number == 0 {
@@ -181,8 +180,8 @@ func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done boo
 	return err == nil, err
 }
 
-// firstPosition returns the channel and consumer group of the first step in part's flow. In a Parallel, that is the first branch, or the
-// first filter if part is a filter. The channel is nil if it was deleted.
+// firstPosition returns the channel and consumer group of step 0 of the given step's flow, or a nil channel if that is gone. In a Parallel,
+// a branch maps to branch 0, and a filter to the filter of branch 0.
 func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alpha1.SidestepChannel, group string, _ error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
@@ -200,8 +199,9 @@ func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alph
 	return nil, "", nil
 }
 
-// adoptLost handles a flow that was deleted and then recreated with fewer steps. If w.c keeps the events of a step that is gone, it
-// unpauses w.c, so that dispatchers route them to the remaining steps. It first gives Knative watch.EditMost to create all the steps.
+// adoptLost handles a flow that was deleted and then recreated with fewer steps. The paused channel w.c may keep the events of a step that
+// did not come back. adoptLost then unpauses w.c, so that dispatchers route them to the remaining steps. It waits until the new flow is
+// watch.EditMost old, so that Knative has time to create all its steps.
 func (w *work) adoptLost(ctx context.Context) error {
 	if w.c.Annotations[adminapi.PausedAnnotation] == "" {
 		return nil
@@ -218,9 +218,11 @@ func (w *work) adoptLost(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// keepsDraining applies two rules for draining p, a step that was removed from a flow. After a recent removal, other steps may still send
-// it events, so growing is true. A step cut from the end of a flow that still exists has no drain deadline, so stillLate is false. In
-// other cases stillLate equals late.
+// keepsDraining decides whether the removed subscription p must drain for longer because it was a step of a flow. The arguments say whether
+// p was removed recently, and whether its drain deadline has passed.
+//
+// growing is true if other steps may still send events to p, as they can shortly after the removal. stillLate is true if the deadline has
+// passed and applies to p. It does not apply to a step that an edit cut from the end of its flow.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
 	name := nameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)

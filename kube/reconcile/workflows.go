@@ -13,8 +13,8 @@ import (
 
 var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
 
-// mayRunWorkflow returns an error if it is too early to create a workflow's channel. All dispatchers must be upgraded first, because an
-// old one would see a channel without subscriptions and delete its events' payloads.
+// mayRunWorkflow returns an error if w.c belongs to a workflow and not all dispatchers support workflows yet. To an old dispatcher the
+// channel would seem to have no subscriptions, so it would delete the events' payloads.
 func (w *work) mayRunWorkflow() error {
 	if w.c.Spec.Workflow == nil {
 		return nil

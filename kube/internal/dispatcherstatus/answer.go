@@ -21,7 +21,7 @@ type Call struct {
 	Channels []string `json:"channels"`
 	// Load also requests the replica's load.
 	Load bool `json:"load,omitempty"`
-	// Waiting adds the backlog to the load report. All replicas report the same backlog.
+	// Waiting also requests the number of unacked events (Load.Waiting). That is a cluster-wide total, so asking one replica is enough.
 	Waiting bool `json:"waiting,omitempty"`
 	// Secrets asks whether a workflow may read these Secrets. If it is set, Channels must list only that workflow's channel.
 	Secrets []string `json:"secrets,omitempty"`
@@ -32,8 +32,7 @@ type Answer struct {
 	// Epoch is the version of the replica's routing table, or 0 if it has none yet. Observed is the oldest version still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf is like Observed for each requested channel: it counts only the work in flight that may still reach that channel. Older
-	// releases omit it.
+	// ObservedOf maps each requested channel to the oldest table version that may still route an event to it. Older releases omit it.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
 	// Channels holds the requested channels that are in the current table.
 	Channels map[string]Channel `json:"channels"`
@@ -57,7 +56,7 @@ type Answer struct {
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
 	// Circles lists the Triggers whose replies currently form a cycle, keyed by their Broker's channel.
 	Circles map[string][]string `json:"circles,omitempty"`
-	// LimitsNotKept has a warning for each step whose per-pod limit has no effect, keyed by channel.
+	// LimitsNotKept warns of steps whose limit on concurrent calls per pod cannot be enforced. It is keyed by channel.
 	LimitsNotKept map[string][]string `json:"limitsNotKept,omitempty"`
 	// Secrets says whether the workflow may read each requested Secret: "" if so, or else instructions for granting access. A Secret is
 	// omitted if the replica cannot tell.
@@ -76,7 +75,7 @@ type Load struct {
 	Ended float64 `json:"ended"`
 	// InFlight is the number of records that the replica is processing.
 	InFlight int `json:"inFlight"`
-	// Places is the fraction of call slots in use at the replica's busiest step, from 0 to 1.
+	// Places is how close the replica's busiest step is to its concurrency limit, from 0 to 1.
 	Places float64 `json:"places"`
 	// Waiting is the number of unacked events across all replicas. It is negative if unknown or not requested.
 	Waiting int64 `json:"waiting"`
@@ -107,7 +106,7 @@ type Channel struct {
 	Changed uint64 `json:"changed"`
 	// Subscriptions is keyed by subscription UID.
 	Subscriptions map[string]Subscription `json:"subscriptions"`
-	// Shared is true if the replica keeps payloads after delivery, as another consumer group may need them. See channel.Channel.
+	// Shared is true if the replica does not delete payloads right after delivery, because another consumer group may need them.
 	Shared bool `json:"shared,omitempty"`
 	// Place names the backends that store the channel's log. Joined is true once the replica has fully switched to them: it receives from
 	// all of them, and has finished the publishes that began before the switch.
@@ -136,8 +135,8 @@ func (a *Answer) Knows(channel, uid string) bool {
 	return ok && c.UID == uid
 }
 
-// Has returns "" if the subscription is active on the replica, or else the reason why not. The replica must know the given generation or a
-// later one. It must also have finished the events in flight that could still see the channel's old subscriptions.
+// Has returns "" if the subscription is active on the replica at the given generation or later, or else the reason why not. It does not
+// count as active while events from before the channel's last change are still in flight, because those could bypass it.
 func (a *Answer) Has(channel, uid, subscription string, generation int64) (why string) {
 	c, ok := a.Channels[channel]
 	switch s, has := c.Subscriptions[subscription]; {
@@ -180,7 +179,7 @@ func (a *Answer) Shares(channel, uid string) bool {
 	return !ok || c.UID != uid || c.Shared
 }
 
-// At returns "" if the replica uses exactly the backends in p for the channel's log. Otherwise it returns the reason.
+// At returns "" if the replica has switched the channel's log to the backends in p, or else the reason why not.
 func (a *Answer) At(channel, uid string, p Place) (why string) {
 	c, ok := a.Channels[channel]
 	switch {
@@ -194,7 +193,7 @@ func (a *Answer) At(channel, uid string, p Place) (why string) {
 	return ""
 }
 
-// cannot returns the reason why one of p's backends is unusable. If all are usable, it returns the fallback text.
+// cannot explains why the replica has not switched to the backends in p. It returns a backend's error if there is one, or else fallback.
 func (a *Answer) cannot(p Place, fallback string) string {
 	for _, id := range append([]string{p.Home, p.Next}, p.Former...) {
 		if err := a.Backends[id]; err != "" {

@@ -1,5 +1,5 @@
-// Package dispatcherstatus is the protocol with which the controller polls the dispatchers. A subscription is ready only when
-// every replica has applied a routing table that contains it, and has finished all work based on older tables.
+// Package dispatcherstatus lets the controller ask the dispatchers whether they have applied a change. For example, a new subscription is
+// ready only when every replica has it in its routing table, and has finished the events that it routed with older tables.
 //
 //	controller                          dispatcher
 //	   |  POST /rollcall                    |
@@ -10,8 +10,8 @@
 //	   v
 //	Answer.Has, Answer.Without
 //
-// The controller polls for a channel only while the channel is not ready. The package does not depend on Kubernetes, because only
-// the names of channels and subscriptions are exchanged.
+// The controller asks about a channel only while it waits for the dispatchers to catch up. The package does not import Kubernetes, because
+// the messages identify channels and subscriptions by plain strings.
 //
 // Goroutines: none.
 package dispatcherstatus

@@ -41,8 +41,8 @@ type Resources interface {
 type Handler struct {
 	// Resources may be nil; set it before the first call.
 	Resources Resources
-	// Former, if not nil, returns why an older release cannot run next to this replica (Answer.NotBesideFormer). Set it before using the
-	// Handler.
+	// Former, if not nil, supplies Answer.NotBesideFormer: the reason why this replica is not ready for a rollback to an older release. Set
+	// it before using the Handler.
 	Former func() string
 	// Load, if not nil, supplies Answer.Load. Its argument says whether to include the backlog. Set it before using the Handler.
 	Load func(waiting bool) *Load
@@ -107,7 +107,7 @@ func (r *Handler) Answer(c *Call) *Answer {
 		}
 	}
 	r.mu.Unlock()
-	// Read the routing table versions (epochs) last, so that they are never older than the channels read above.
+	// Read the epochs after the channels. Otherwise we could report a channel from a newer routing table than the epoch says.
 	a := &Answer{
 		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true, TaskLabels: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),

@@ -1,6 +1,6 @@
 // Package inventory records which subscription each stored consumer group belongs to.
 //
-// It exists for restoring to a new cluster, where objects get new UIDs and lose their status. Groups, side logs, signed headers
-// and links are still named after the old UIDs. The inventory is backed up with the ConfigMap sidestep-state, so a restored
-// subscription can find its former group by its own name.
+// It is needed when a backup is restored to a new cluster. There, objects get new UIDs and lose their status. But consumer groups, their
+// retry and dead letter logs, signed headers and callback URLs still use the old UIDs. The inventory is backed up with the ConfigMap
+// sidestep-state, and lets a restored subscription look up its old group by the subscription's name.
 package inventory

@@ -34,11 +34,11 @@ type Entry struct {
 	// Name is the subscription's name, or "" if the group was only discovered in a backend.
 	Name  string         `json:"name,omitempty"`
 	Place v1alpha1.Place `json:"place"`
-	// Removed is true if a restore from backup should not expect a subscription to reclaim this consumer group.
+	// Removed is true if the group's subscription is deleted, temporary or unknown. A restore from backup does not wait for it.
 	Removed bool `json:"removed,omitempty"`
 	// Paused is the value of the channel's annotation that pauses subscriptions.
 	Paused string `json:"paused,omitempty"`
-	// Listens holds the workflow's listen filters, including the filters of earlier definitions that waiting runs may still use.
+	// Listens holds the event filters of a workflow's listen tasks. It includes those of earlier definitions, as runs may still use them.
 	Listens []v1alpha1.Listen `json:"listens,omitempty"`
 }
 
@@ -61,7 +61,7 @@ func (l List) Of(log string) List {
 	return l[first:end:end]
 }
 
-// Without returns the entries of l whose consumer groups are not in the given list.
+// Without returns l minus the consumer groups that are also in others.
 func (l List) Without(others List) (rest List) {
 	for _, e := range l {
 		if !slices.ContainsFunc(others.Of(e.Log), func(o Entry) bool { return o.Group == e.Group }) {

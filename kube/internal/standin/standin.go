@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-// Annotation lists the steps of a stand-in, separated by commas. Serving copies it to the KIngress.
+// Annotation marks a Knative Service that runs several other Services in its own pod, and so stands in for them. It lists them, separated
+// by commas. Knative Serving copies it to the KIngress.
 const Annotation = "sidestep.dev/stands-in-for"
 
 // MaxSteps is how many steps a sidecar can call.
 const MaxSteps = 64
 
-// Step is one of the Knative Services that a stand-in replaces. Both are in the same namespace. The stand-in's pod runs a copy of the
-// Service's Revision, on Port.
+// Step is one entry of Annotation. It names a Knative Service in the same namespace as the annotated Service. The annotated Service's pod
+// runs a copy of Revision, which listens on Port.
 type Step struct {
 	Service, Revision string
-	// Route is the UID of the Service's Route. We use it to notice that the Service was deleted and recreated, since the revision names
-	// would stay the same.
+	// Route is the UID of the Service's Route. It changes if the Service is deleted and recreated, which revision names do not.
 	Route string
 	Port  uint16
 }
@@ -42,8 +42,8 @@ func Parse(text string) (all []Step, _ error) {
 	return all, nil
 }
 
-// PodUID returns the ID that the sidecar of a stand-in expects in each request. It includes a hash of the step list (annotation), because
-// dispatchers see a new list before the new pods run. The hash makes old pods refuse requests that are meant for the new steps.
+// PodUID returns the ID that dispatchers must send to the sidecar of a Service that has Annotation. After an edit, dispatchers see the new
+// list of steps while the old pods still run. The ID includes a hash of the list, so the old pods refuse requests for the new steps.
 func PodUID(namespace, name, annotation string) string {
 	return fmt.Sprintf("%s/%s/%.8x", namespace, name, sha256.Sum256([]byte(annotation)))
 }

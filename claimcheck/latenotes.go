@@ -33,8 +33,8 @@ type lateNote struct {
 	until time.Time
 }
 
-// PutNoteSoon is like PutNote, for a short text whose writer cannot wait. If the store is full or unavailable, it returns the error and
-// retries in the background for a minute. Meanwhile r.Note returns the text from memory.
+// PutNoteSoon is like PutNote, for a caller that has a short text and no time to retry. If the store is full or unavailable, it returns the
+// error, but keeps retrying in the background for a minute. Meanwhile r.Note returns the text from memory.
 func (r *Checkroom) PutNoteSoon(ctx context.Context, namespace, name string, text []byte) error {
 	return r.PutLastingNote(ctx, namespace, name, text, NoteTTL)
 }
@@ -70,7 +70,8 @@ func (r *Checkroom) putLateNotes() {
 	}
 }
 
-// next returns a pending note and drops expired ones. If none is left, it returns nil and records that the timer has stopped.
+// next returns a note that still has to be stored, and drops those whose retry period is over. If it returns nil, the retry timer must
+// stop.
 func (l *lateNotes) next() (noteName, *lateNote) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

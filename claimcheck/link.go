@@ -12,8 +12,8 @@ import (
 // LinkPath is the path prefix of links on the server of Checkroom.Handler.
 const LinkPath = "/claims/"
 
-// linkGrid lets many download links share the one marker object that keeps their payload alive: the marker's expiry is rounded up to a
-// multiple of linkGrid.
+// Creating a download link writes a marker object that delays the payload's deletion. The marker's expiry is rounded up to a multiple of
+// linkGrid, so that links that expire at about the same time need only one marker.
 const linkGrid = 15 * time.Minute
 
 // Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload
@@ -45,8 +45,8 @@ func (r *Checkroom) SignLink(c Claim, expires time.Time) string {
 	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, wholeSeconds(expires))))
 }
 
-// ParseLink parses a path returned by Link, or fails with ErrSignature or ErrExpired. The claim is incomplete: it has no SHA256, and its
-// Owner is only a namespace. Use it only with OpenRanges.
+// ParseLink parses a path returned by Link, or fails with ErrSignature or ErrExpired. Use the returned Claim only with OpenRanges, because
+// it is incomplete: it has no SHA256, and its Owner is only a namespace.
 func (r *Checkroom) ParseLink(path string) (Claim, time.Time, error) {
 	token, ok := strings.CutPrefix(path, LinkPath)
 	if !ok {

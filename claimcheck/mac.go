@@ -20,9 +20,8 @@ import (
 //	            '--> MAC, remembered by this process under the object's name
 //	out: payload --> compared by its MAC if this process has one, else by SHA-256
 //
-// The MAC key never leaves the process, so the MAC detects corruption and forgery as reliably as SHA-256. It is AES-GMAC (NIST SP
-// 800-38D) over a chain of chunks, and is five times as fast as SHA-256 on processors that accelerate both. Cached payloads need
-// no MAC.
+// Nobody else can forge the MAC, because its key never leaves the process. So it is as reliable as SHA-256, and five times as fast on
+// processors that accelerate both. The algorithm is AES-GMAC (NIST SP 800-38D), applied chunk by chunk. Cached payloads need no MAC.
 
 // macIsFast reports whether the processor has the instructions that make the MAC worthwhile.
 var macIsFast = cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
@@ -101,7 +100,7 @@ type check interface {
 	free()
 }
 
-// check returns the fastest available check for c's payload.
+// check returns a verifier for c's payload. It uses the fast MAC if this process remembers the payload's MAC, and SHA-256 otherwise.
 func (s *macStore) check(c *Claim) check {
 	if s != nil {
 		s.mu.Lock()
@@ -130,8 +129,8 @@ type macCheck struct {
 
 func (c *macCheck) intact() bool { return c.sum() == c.want }
 
-// macWriter computes a MAC. Each chunk's MAC covers the MAC of the preceding chunks, so that no chunk can be dropped or
-// reordered. Each chunk gets its own nonce, as GMAC requires. A nil *macWriter does nothing.
+// macWriter computes a payload's MAC chunk by chunk. Each round takes the previous MAC and the next chunk as input, so a dropped or
+// reordered chunk changes the result. Each round has its own nonce, as GMAC requires. A nil *macWriter does nothing.
 type macWriter struct {
 	aead   cipher.AEAD
 	number uint64

@@ -5,10 +5,11 @@ import (
 	"io"
 )
 
-// Meter wraps a reader for Payload.Rest, so that bytes count against a namespace's quota as they arrive. A check before the upload would
-// miss concurrent uploads and payloads of unknown length. Close the reader once the payload is stored. The quotas argument is a
-// multiplier: reads fail with a QuotaError above that multiple of the quota, or never if it is 0. If the payload alone exceeds the
-// SetQuota limit, retrying cannot help, so the error also wraps ErrTooLarge.
+// Meter wraps the reader for Payload.Rest, and counts bytes against the namespace's quota as they arrive. A single check before the upload
+// would miss concurrent uploads and payloads of unknown length. Close the reader once the payload is stored.
+//
+// With quotas = 2, reads fail with a QuotaError once the namespace uses over twice its quota; 0 turns this check off. A payload that is
+// itself larger than the SetQuota limit always fails. Retrying cannot help then, so that error also wraps ErrTooLarge.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }
@@ -53,8 +54,7 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end stops the upload, so that further reads return the given error. The upload's bytes immediately stop counting as used space, which
-// leaves room for other uploads.
+// end makes further reads fail with the given error. It stops counting this upload against the quota, so that other uploads can fit.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

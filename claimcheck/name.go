@@ -72,7 +72,7 @@ func (k key) String() string {
 }
 func (k key) payload() string { return payloads + k.String() }
 
-// marker returns the name, within the given folder, of the empty object that protects k's payload from deletion until t.
+// marker returns the name of a marker in folder. A marker is an empty object whose name says "keep payload k until time t".
 func (k key) marker(folder string, t time.Time) string {
 	return k.markers(folder) + strconv.FormatInt(wholeSeconds(t).Unix(), 16)
 }

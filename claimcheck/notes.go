@@ -19,15 +19,16 @@ import (
 const (
 	notes       = "note/"
 	globalNotes = "global-note/"
-	// noteVersion is a note's first byte. Notes and claim headers share a signing key, so this byte must differ from formatVersion.
+	// noteVersion is a note's first byte. It differs from a claim header's first byte (formatVersion), because both are signed with the
+	// same key and must not be mistaken for each other.
 	noteVersion = 'n'
 
 	// NoteTTL is the default lifetime of a note.
 	NoteTTL = 24 * time.Hour
-	// maxNote limits the bytes that are read for a note. It exceeds the largest record of any backend.
+	// maxNote is the most bytes that are read from one note. It is more than the largest record that any broker backend accepts.
 	maxNote = 128 << 20
-	// maxLastingNote is the largest note that can outlive NoteTTL. The sweep deletes larger notes after NoteTTL, without reading their
-	// expiry.
+	// maxLastingNote is the size limit, in bytes, for notes that live longer than NoteTTL. Sweep does not open larger notes to read their
+	// expiry, and deletes them after NoteTTL.
 	maxLastingNote = 16 << 10
 )
 
@@ -88,7 +89,8 @@ func (r *Checkroom) DeleteNote(ctx context.Context, namespace, name string) erro
 	return r.deleteNote(ctx, object)
 }
 
-// PutGlobalNote is like PutNote, for readers that do not know the namespace. The text may be a few KiB at most, and no quota applies.
+// PutGlobalNote is like PutNote, but the note has no namespace, so its name is enough to find it. No quota applies. Keep the text to a few
+// KiB.
 func (r *Checkroom) PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error {
 	_, err := r.writeNote(ctx, globalNotes+name, text, ttl)
 	return err

@@ -65,7 +65,7 @@ func (r *Checkroom) Notice(ctx context.Context, name string) ([]byte, error) {
 	return nil, failed
 }
 
-// NoticesVersion returns a text that changes with each new notice. It is "" if there has never been one.
+// NoticesVersion returns a string that changes with each PutNotice, so callers can poll it for news. It is "" before the first notice.
 func (r *Checkroom) NoticesVersion(ctx context.Context) (version string, failed error) {
 	stores := r.storage.Load().stores
 	for _, id := range slices.Sorted(maps.Keys(stores)) {
@@ -77,8 +77,8 @@ func (r *Checkroom) NoticesVersion(ctx context.Context) (version string, failed 
 	return version, failed
 }
 
-// Notices returns the texts of the notices in all stores, keyed by name. It skips names for which the given function returns
-// true. On error it still returns the notices that it could read.
+// Notices returns the texts of the notices in all stores, keyed by name. It skips those that the caller already has, as reported by
+// known(name). On error it still returns the notices that it could read.
 func (r *Checkroom) Notices(ctx context.Context, known func(name string) bool) (map[string][]byte, error) {
 	var mu sync.Mutex
 	all := make(map[string][]byte)

@@ -23,7 +23,7 @@ func (r *Checkroom) RenewOfOtherKey(ctx context.Context, header string) error {
 	return err
 }
 
-// ofOtherKey decodes a well-formed header that has an unknown key id, without verifying it.
+// ofOtherKey decodes, unverified, a claim header that was signed with a key we do not have. It returns false for any other header.
 func (k *Keys) ofOtherKey(header string) (Claim, bool) {
 	signed, err := decode(header)
 	end := len(signed) - forHeader.mac - keyIDSize

@@ -40,8 +40,8 @@ func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelH
 	return b
 }
 
-// next reads more data straight into the cache buffer. Once the buffer is full, next reads into b.excess, to detect a payload
-// that is too long.
+// next reads the next part of the payload straight into the cache buffer. When the buffer is full, the payload should be over. One more
+// read, into b.excess, shows whether the payload is longer than announced.
 func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 	if b.ended {
 		b.stop()
@@ -62,7 +62,7 @@ func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 		}
 	}
 	if err == io.EOF { // not errors.Is: a wrapped io.EOF is a failure
-		// Delay io.EOF until the next call, so that the caller can write the last bytes while they are being hashed.
+		// Returning io.EOF means waiting for the hash. Put that off until the next call, so the caller can write these bytes meanwhile.
 		b.ended = true
 		return p, nil
 	}

@@ -11,20 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A namespace's quota is the value set by SetQuota, or by default the store's free space. Ingress calls Room to check it before
-// storing an event. Checkroom.Store ignores the quota, so that the responses of steps can always be stored. It enforces only a
-// second limit, the namespace's share of the store: see share.go.
+// A namespace's quota limits its incoming events: ingress calls Room before it stores one. SetQuota sets the quota. By default, a namespace
+// may use as many bytes as the store still has free. Checkroom.Store ignores the quota, so that the responses of steps can still be stored.
+// It enforces a separate limit: see share.go.
 //
 //	every 5 s: is more in use than free? --no--> no namespace is limited
 //	                  |yes
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since
 const (
-	// quotaInterval is how often free space is checked. The next check comes early if new payloads fill 1/quotaStep of the free space.
+	// Free space is checked every quotaInterval, or sooner if new payloads have used up 1/quotaStep of the space that was free.
 	quotaInterval = 5 * time.Second
 	quotaStep     = 8
-	// These limit the time that Watch spends listing the store. A listing that took d is followed by a pause of min(d*quotaShare,
-	// quotaPause).
+	// Listing a large store is slow. So after each check, Watch pauses quotaShare times as long as the check took, up to quotaPause.
 	quotaShare = 20
 	quotaPause = 10 * time.Minute
 	// quotaList is the maximum age of a cached store listing. A put, a delete or an exceeded quota invalidates it earlier.
@@ -66,7 +65,8 @@ type usage struct {
 	changed  bool             // whether anything was stored or deleted since the last listing began
 	listed   time.Time
 
-	// alone reports whether there is only one namespace. It is nil if the store is unbounded or the quota is off.
+	// alone reports whether only one namespace exists, which may then fill the store. It is nil if the store is unbounded or quotas are
+	// off.
 	alone    func() bool
 	capacity int64            // the store is full when written() reaches this value
 	balance  int64            // bytes stored minus bytes deleted by this process
@@ -97,8 +97,8 @@ func (r *Checkroom) Room(namespace string, length int64) error {
 	return nil
 }
 
-// RoomForAnswers returns a QuotaError if the namespace may store no more flow results. The limit is half of the quota, to leave space for
-// incoming events.
+// RoomForAnswers checks whether the namespace may store another flow result. It returns a QuotaError once the namespace has used half of
+// its quota, because the other half is reserved for incoming events.
 func (r *Checkroom) RoomForAnswers(namespace string) error {
 	u := &r.usage
 	u.mu.Lock()
@@ -227,8 +227,8 @@ func addUp(ctx context.Context, s Store) (map[string]int64, error) {
 	return uses, nil
 }
 
-// reuseListing avoids listing the store again: if the cached usage is still valid, it applies the new limit and returns true. It clears
-// u.changed first, so that a put that the next listing misses triggers another listing.
+// reuseListing reports whether the usage from the last listing of the store is still valid. If so, it records the new limit. If not, the
+// caller lists the store again. u.changed is cleared before that listing, so that a put during the listing forces yet another one.
 func (u *usage) reuseListing(limit, free int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -152,5 +152,5 @@ func (r *ranged) Close() error {
 	return body.Close()
 }
 
-// hashOf returns the SHA-256 of a claim in hexadecimal.
+// hashOf returns the SHA-256 of c's payload in hexadecimal.
 func hashOf(c *Claim) string { return hex.EncodeToString(c.SHA256[:]) }

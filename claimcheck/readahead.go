@@ -49,8 +49,7 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 // than a tenth of a millisecond.
 const shortStream = 128 << 10
 
-// newReadahead starts reading src, and passes all bytes, in order, to the given function. The given length is the expected size,
-// or negative if unknown.
+// newReadahead starts reading src, and calls hash with all bytes in order. length is the expected size, or negative if unknown.
 func newReadahead(src io.Reader, length int64, hash func([]byte)) *readahead {
 	if length >= 0 && length <= shortStream {
 		return &readahead{src: src, hash: hash}

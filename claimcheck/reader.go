@@ -86,8 +86,8 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// last handles the end of the payload, which is held back until the whole payload is verified. The first call verifies, and puts the final
-// bytes in s.rest. Once they have been read, last returns io.EOF.
+// last runs when reading reaches the final bytes, which the caller must not get from a corrupt payload. Its first call verifies the whole
+// payload and puts those bytes in s.rest. It returns io.EOF once s.rest is empty.
 func (s *stream) last() error {
 	if !s.done {
 		if s.err = s.finish(); s.err != nil {

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Carry prepares a claim for publishing to the channel named by owner, and renews the payload if less than half of its TTL is left. Call
-// it before every publish of a claim, even to the same channel. Ack the original record only once that publish is durable. If the channel
-// is in another namespace, Carry returns ErrOwner, and the caller must store the payload again.
+// Carry must be called before each publish of a record that contains c, even to the same channel. It returns the Claim to publish to the
+// channel named by owner, and renews the payload if less than half of its TTL is left. Ack the original record only once the publish is
+// durable. If the channel is in another namespace, Carry returns ErrOwner, and the caller must store the payload again.
 func (r *Checkroom) Carry(ctx context.Context, c Claim, owner string) (Claim, error) {
 	c, err := r.carry(ctx, c, owner)
 	if err != nil {
@@ -59,9 +59,10 @@ func (r *Checkroom) putMarker(ctx context.Context, c *Claim, folder string, unti
 	return s.Put(ctx, k.marker(folder, until), strings.NewReader(""))
 }
 
-// Discard deletes a payload early, and reports whether it did. The payload is kept if a download link may still be valid. The caller must
-// be its last user: the log has one consumer group, which received the data itself, and no other record or dead letter has the claim. Ack
-// the record first, so that a crash cannot leave a record without its payload.
+// Discard deletes a payload before it expires, and reports whether it did. It keeps the payload if a download link may still be valid.
+//
+// The caller must be sure that nobody else needs the payload: the log has only one consumer group, that group got the data and not a link,
+// and no other record or dead letter refers to it. Ack the record first, so that a crash cannot leave a record without its payload.
 func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	done, err := r.discard(ctx, &c)
 	if err != nil {
@@ -127,7 +128,7 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 // over reports whether t has passed on the clocks of all processes, allowing for a clock skew of r.slack.
 func (r *Checkroom) over(t time.Time) bool { return r.now().After(t.Add(r.slack)) }
 
-// recent remembers the markers that Link wrote to keep payloads alive, so that Link does not write them twice. It is cleared when full.
+// recent caches the names of the marker objects that Link has written, to save writing them again. It is cleared when full.
 type recent struct {
 	mu      sync.Mutex
 	markers map[string]struct{}

@@ -6,14 +6,14 @@ import (
 	"io"
 )
 
-// A step that passes its input on unchanged answers with data that is already stored. To detect this without storing the answer,
-// Store compares the answer with the block hashes of the step's input:
+// A step may answer with its input unchanged, and that data is already stored. To avoid storing it twice, Store hashes each block of the
+// answer, and compares it with the stored hash of the input's block:
 //
 //	answer --> block by block --> all equal --------------------> the claim we have, renewed
 //	                          '-> first that differs, the kth --> put( object[0,k), that block, the rest )
 //
-// The comparison needs one block of memory. Most answers differ early, and cost only one read of the block hashes. If an answer
-// differs late, its matching start has already been consumed, and is read back from the store.
+// Only the current block is kept in memory. So if a later block differs, the earlier ones are copied from the stored input. Most answers
+// differ early, and the comparison then costs only one read of the stored hashes.
 
 func (p *Payload) reader() io.Reader {
 	rest := p.Rest
@@ -26,8 +26,8 @@ func (p *Payload) reader() io.Reader {
 	return io.MultiReader(bytes.NewReader(p.Head), rest)
 }
 
-// compare reports whether src duplicates the stored payload p.Same. Comparing consumes src, so after a mismatch use rest, which starts
-// again at the first byte.
+// compare reports whether src has the same bytes as the stored payload p.Same. It consumes src. So if they differ, it returns a replacement
+// reader that yields all of src's data from the start.
 func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (same bool, rest *resumed, err error) {
 	c := p.Same
 	if !r.comparable(p) {
@@ -68,7 +68,7 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 }
 
-// comparable reports whether p might duplicate the stored payload p.Same, judging by metadata alone.
+// comparable reports whether comparing p's bytes with the stored payload p.Same is worthwhile. It is not if their metadata differ.
 func (r *Checkroom) comparable(p *Payload) bool {
 	c := p.Same
 	return c.validate() == nil && c.Store == r.storage.Load().current && c.ContentType == p.ContentType &&

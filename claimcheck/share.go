@@ -1,14 +1,14 @@
 package claimcheck
 
-// Two limits keep one namespace from filling the store. The quota refuses only incoming events. The share refuses any payload, and is
-// three quarters of the space that other namespaces leave. Notes (small named objects) may exceed the share, because runs need them to
-// finish.
+// Two limits keep one namespace from filling the store. Its quota (quota.go) applies only to incoming events. Its share (this file) applies
+// to every payload: a namespace may use three quarters of the space that other namespaces are not using. Notes are stored even beyond the
+// share, because runs cannot finish without them.
 
-// shareLeft returns how many more bytes a namespace may store, and how many it uses. Ignore the result if u.alone is nil, which means that
-// limits are off. The caller must hold u.mu.
+// shareLeft returns how many more bytes a namespace may store, and how many it uses now. The caller must hold u.mu. The result is
+// meaningless while limits are off (u.alone == nil).
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	// The namespace's total is unknown, because it is measured only once the store is half full. Use the bytes added since the last check.
+	// Totals per namespace are measured only while a quota applies. Without them, count just the bytes added since the last check.
 	if u.uses == nil {
 		held = max(0, u.added[namespace])
 	}
@@ -17,10 +17,10 @@ func (u *usage) shareLeft(namespace string) (left, held int64) {
 	return free - free/4 - held/4, held
 }
 
-// written returns the bytes that this process has added to the store, including puts in flight.
+// written returns the bytes that this process has stored or is storing now, minus the bytes that it has deleted.
 func (u *usage) written() int64 { return u.balance + u.writing.Total() }
 
-// FreeFor is like Free, but returns the bytes left in a namespace's share of the store.
+// FreeFor is like Free, but returns only the bytes that this namespace may still use. Some space is reserved for other namespaces.
 func (r *Checkroom) FreeFor(namespace string) int64 {
 	u := &r.usage
 	u.mu.Lock()
@@ -33,7 +33,7 @@ func (r *Checkroom) FreeFor(namespace string) int64 {
 	return left
 }
 
-// charge counts a payload against the share of its namespace while it is written.
+// charge counts the bytes of an upload in progress towards its namespace's storage limit.
 type charge struct {
 	usage     *usage
 	namespace string
@@ -41,8 +41,8 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add counts n more bytes of an upload against the namespace. The second argument is the number of bytes still to come. If they will
-// not fit, add returns a QuotaError.
+// add records that n more bytes were uploaded. The second argument is the number of bytes still to come. If those would take the namespace
+// over its limit, add returns a QuotaError.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

@@ -34,16 +34,16 @@ const (
 //	     '-- at least half of its time remains: else it --'
 //	         is renewed first, see Carry
 //
-// Every record that refers to a payload was thus stored before the payload expired. If all unacked records of the namespace were
-// stored later, none refers to the payload. A stuck record keeps payloads alive only if they are in the same namespace and
-// expired after the record was stored.
+// So a record can only refer to payloads that had not yet expired when it was stored. A payload is therefore unused if it expired before
+// its namespace's oldest unacked record was stored. A stuck record blocks the deletion of payloads that expire later, but only in its own
+// namespace.
 //
 // The order of these steps makes Sweep safe to run concurrently with publishers and other sweepers:
 //
-//  1. candidates: payloads whose name says that their time is over
-//  2. the oldest unacked record of their namespaces
-//  3. the renewals and links of the candidates
-//  4. delete the candidates that have expired even with these, and did so before that record
+//  1. List the payloads whose original expiry, which is part of their name, has passed.
+//  2. Find the oldest unacked record of each of their namespaces.
+//  3. Read their renewals and download links, which may extend the expiry.
+//  4. Delete a payload if its final expiry has passed, and is earlier than the record from step 2.
 //
 // Meanwhile an event may move to a new record that step 2 misses. The moving process first renews the payload if needed (Carry),
 // then publishes the new record, and only then acks the old record. So if step 2 missed the old record too, the renewal had
@@ -87,8 +87,8 @@ func (w *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Sweep about sweepBatch payloads at a time, to bound memory. A hash of the name picks each payload's batch. Paging would not work,
-	// because listings are unordered and some expired payloads stay in them.
+	// To bound memory, split the expired payloads into batches by a hash of their name. Taking one page of the listing at a time would not
+	// work: listings are unordered, and expired payloads that are still in use would come up again and again.
 	parts := uint64(n+sweepBatch-1) / sweepBatch
 	for part := range parts {
 		if err := w.part(ctx, part, parts); err != nil {
@@ -98,8 +98,8 @@ func (w *sweep) run(ctx context.Context) error {
 	return errors.Join(w.markers(ctx), w.unknown)
 }
 
-// over reports whether an object that expires at until may be deleted. An expired object is kept while its namespace has an unacked record
-// from before the expiry, because that record may still need the object.
+// over reports whether an object with the given expiry may be deleted. Being expired is not enough: any record that was stored before the
+// expiry may refer to the object, so all such records of the namespace must have been acked.
 func (w *sweep) over(ctx context.Context, namespace string, until time.Time) bool {
 	if !w.r.over(until) {
 		return false
@@ -159,8 +159,8 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// Skip payloads that an unacked record may still need. Check this before reading the renewals. If we read them first, a publisher
-		// could renew and ack in between, and we would delete a payload that is in use.
+		// Check for unacked records (w.over) now, and read the renewals afterwards. In the opposite order, a publisher could renew a
+		// payload and ack its old record between the two reads. We would see neither, and delete a payload that is in use.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}
@@ -176,7 +176,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 	return w.delete(ctx, candidates)
 }
 
-// extend pushes back the expiry of the candidates that were renewed or linked to. The marker objects in folder give the new times.
+// extend reads the markers in folder, which record renewals or download links. It moves each candidate's expiry to its latest marker's.
 func (w *sweep) extend(ctx context.Context, folder string, candidates map[key]candidate) error {
 	for o, err := range w.s.List(ctx, folder) {
 		if err != nil {
@@ -207,8 +207,8 @@ func (w *sweep) delete(ctx context.Context, candidates map[key]candidate) error 
 	return nil
 }
 
-// markers deletes expired markers, the small objects that extend a payload's life. A marker stays while an unacked record predates its
-// expiry, because that record may still need the payload.
+// markers deletes the expired markers (empty objects that extend a payload's life). As with payloads, it first checks that all records
+// stored before the expiry have been acked, because they may still need the payload.
 func (w *sweep) markers(ctx context.Context) error {
 	for _, folder := range []string{renewals, links} {
 		for o, err := range w.s.List(ctx, folder) {

@@ -28,12 +28,14 @@ type Upload struct {
 	err       error // set before done is closed
 }
 
-// uploadShare limits uploads to half of the disk spool, so that slow senders cannot starve the spool's other users.
+// Uploads may use only 1/uploadShare of the temporary disk space (disk.Spool), so that slow senders cannot take all of it.
 const uploadShare = 2
 
-// Begin is like Store, but may finish storing in the background. It then returns an Upload, on which the caller must call End and Release.
-// Payload.Same is ignored. While the store is failing, Begin waits like Store. This avoids starting work, on each of a sender's retries,
-// on an event that will be refused.
+// Begin is like Store, but may return while the payload is still being written to the store. It then returns an Upload, on which the caller
+// must call End and Release. Payload.Same is ignored.
+//
+// While the store is failing, Begin never returns early. Otherwise each retry by the sender would start work on an event that is then
+// refused.
 func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
 	u := &Upload{checkroom: r, done: make(chan struct{})}
@@ -58,7 +60,8 @@ func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Cla
 	return u.claim, nil, nil
 }
 
-// receive reads the payload and starts its put. It reports whether the local copy is complete.
+// receive copies the payload to the cache or a local file, and starts storing it in the background. It returns true if the copy is
+// complete.
 func (u *Upload) receive(ctx context.Context, p *Payload, cached *cachedPayload) bool {
 	r := u.checkroom
 	storage, end := r.begin()
@@ -172,7 +175,7 @@ func (s spooled) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// hashed is a reader that also offers its data's hash, so that the store need not compute the hash again.
+// hashed is a reader for Store.Put that also provides the hash of its data, so that the store need not compute the hash again.
 type hashed struct {
 	io.Reader
 	Hashed

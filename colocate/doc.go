@@ -14,10 +14,10 @@
 //	                                                 |
 //	 channel.PodResult: completed | stopped at step k | lost | not run (call the steps directly)
 //
-// The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its
-// sidecar, and stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. A
-// single step is also called directly, since a sidecar would only add a request, unless a busy pod has handed the event back, or the
-// pod is a [Pod.StandIn].
+// The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its sidecar, and
+// stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. It does the same for a
+// single step, where a sidecar would only add a request. There are two exceptions: an event that a busy pod gave back in the middle of a
+// chain, and a step that a [Pod.StandIn] hosts.
 //
 // # Goroutines
 //
@@ -28,15 +28,15 @@
 //
 //   - Only an answer with the sidecar's outcome header is trusted. After a proxy's 200 or a mesh's 503 the chain counts as lost,
 //     and the pod is not used until it answers another handshake.
-//   - If a step exits during a call, the event gets one free retry. The next failure counts as an attempt, so that an event that
-//     crashes its step does not visit every pod.
+//   - If a step exits during a call, the event is retried in another pod, and no delivery attempt is counted. This happens only once, so
+//     that an event that crashes its step does not crash it in every pod.
 //   - Steps that must not run twice never run in a sidecar's chain: if the pod does not answer, nobody knows which steps ran.
-//   - A routing slip contains each step's token and is limited to 24 KiB, so 1 KiB tokens end a chain after about 15 steps.
+//   - The routing slip (the signed list of steps to run) is limited to 24 KiB. With a 1 KiB token per step, about 15 steps fit.
 //   - A dead letter may need the last step's input. The sidecar returns inputs of up to 64 KiB, and otherwise ends the chain
 //     before that step. Between steps, an event must stay small enough to be stored if the chain stops there.
-//   - Chains for a Knative Service are sent to its address, because Serving scales on the requests there. The handshake waits for
-//     the first chain, because it would wake a Service that is scaled to zero. The steps are named in an annotation that Serving
-//     copies, so no permission to read revisions is needed. queue-proxy forwards only the first heartbeat (102 Processing), so
-//     these chains have a deadline instead.
+//   - Chains for a Knative Service go to the Service's address, because Serving scales on the requests there. A handshake would wake a
+//     Service that is scaled to zero, so it is put off until the first chain. The steps are listed in an annotation that Serving copies, so
+//     no permission to read revisions is needed. queue-proxy forwards only the first heartbeat (102 Processing), so these chains rely on a
+//     deadline instead of heartbeats.
 //   - The dispatcher reads its zone from an EndpointSlice, so it needs no permission to read nodes.
 package colocate

@@ -21,8 +21,8 @@ type Map struct {
 type Service struct {
 	// Name is "namespace/name".
 	Name string
-	// Hosts lists how subscriber URLs name this Service, as host:port (no port for 80). A host that two Services list is ignored. An entry
-	// may add a step's name: "host/resize" matches host/resize/small, and calls the step with the path /small.
+	// Hosts lists the hosts that mean this Service in a subscriber URL, as host:port (no port for 80). A host that two Services list is
+	// ignored. An entry may end in a step's name: with "host/resize", the URL http://host/resize/small calls that step at /small.
 	Hosts []string
 }
 
@@ -43,11 +43,11 @@ type Pod struct {
 	// not positive.
 	Zone   string
 	Weight int
-	// OnDemand marks a workload that scales to zero, such as a Knative Service. A handshake would wake it, so none is made until there is
-	// a chain to run. This one Pod represents all pods behind the URL, which report the same UID.
+	// OnDemand marks a workload that scales to zero, such as a Knative Service. A handshake would start it up, so the handshake is put off
+	// until there is a chain to run. A single Pod value stands for all the workload's pods, and they all report the same UID.
 	OnDemand bool
-	// StandIn marks an OnDemand workload that runs copies of steps, so that the originals can stay scaled to zero. To avoid waking the
-	// originals, events use it even for a single step, and wait for its first handshake.
+	// StandIn marks an OnDemand workload that runs copies of steps, so that the original Services can stay scaled to zero. Calling a step
+	// directly would wake its original. So events wait for this workload's first handshake, and use it even for a single step.
 	StandIn bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16

@@ -16,8 +16,8 @@ import (
 
 // This file turns a sidecar's answer into the engine's PodResult.
 
-// before parses the sidecar's outcome header, as the egress.Request.Before hook. The body may start with a copy of the last step's input,
-// and before returns that copy's length.
+// before is the egress.Request.Before hook. It parses the sidecar's outcome header, and returns how many bytes of the body precede the
+// reply event. Those bytes are a copy of the last step's input.
 func (a *attempt) before(fields []string) int {
 	a.parsed, a.wrong = true, nil
 	if fields[0] == "" {
@@ -34,7 +34,7 @@ func (a *attempt) before(fields []string) int {
 // errNoSidecar means that the answer came from a proxy or another server.
 var errNoSidecar = errors.New("the answer has no outcome: it does not come from a sidecar")
 
-// read validates the sidecar's outcome against the request, and sets a.wrong if it is invalid.
+// read checks that the outcome reported by the sidecar is possible for the request that we sent. If not, it stores an error in a.wrong.
 func (a *attempt) read(got *egress.Result) {
 	if !a.parsed { // the client does not call the a.before hook for statuses without an event, so call it here
 		a.before(got.Fields)
@@ -60,7 +60,7 @@ func (a *attempt) read(got *egress.Result) {
 	}
 }
 
-// ordered reports whether Outcome.Order is valid. It must list the steps that ran, plus the next if the chain stopped early.
+// ordered validates the route that the sidecar reports in Outcome.Order: the steps that ran, then the step where it stopped early, if any.
 func (a *attempt) ordered() bool {
 	o := &a.outcome
 	want := len(o.Ran)
@@ -73,8 +73,8 @@ func (a *attempt) ordered() bool {
 	return len(o.Order) == want && o.Order[0] == 0 && int(slices.Max(o.Order)) < a.n
 }
 
-// order returns the route that the sidecar chose: the steps that ran, then the step where it stopped early, if any. It is nil for a chain
-// with a fixed order.
+// order returns the steps that the sidecar chose to run, in order. If the chain stopped early, the step where it stopped comes last. It
+// returns nil if the sidecar had no choice, because the order is fixed.
 func (a *attempt) order() []*channel.Subscription {
 	if !a.plan.chooses {
 		return nil
@@ -183,7 +183,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent defaults res.Event to the event that we sent. The sidecar never sends that event back.
+// withRequestEvent fills in res.Event if steps ran but the sidecar returned no event. A sidecar does not echo the event that we sent it.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
@@ -204,8 +204,8 @@ func (a *attempt) tryAnotherPod() bool {
 	return true
 }
 
-// onlyAnswerUnusable detects a success that older sidecars report as a failure: the last step returned 2xx with an invalid body, but
-// nobody needs that body.
+// onlyAnswerUnusable reports whether the last step returned 2xx with an invalid body that nobody needs. That is a success, but older
+// sidecars report it as a failure.
 func (a *attempt) onlyAnswerUnusable() bool {
 	o := &a.outcome
 	return o.Reason == wire.Status && o.Seen.Status >= 200 && o.Seen.Status <= 299 && !a.plan.chooses && !a.run.WantsAnswer &&
@@ -227,7 +227,7 @@ func (a *attempt) took() []time.Duration {
 	return out
 }
 
-// addEntered adds the last step's input event to res, because a dead letter would need it.
+// addEntered sets res.Entered to the last step's input. That event becomes the dead letter if the step's reply cannot be delivered.
 func (a *attempt) addEntered(res channel.PodResult, got *egress.Result) (channel.PodResult, bool) {
 	switch {
 	case res.Ran == 1:

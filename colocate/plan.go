@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// plan records which steps of a Chain can run together, and in which pods. It is rebuilt when the usable pods change.
+// plan records which pods can run which steps of a Chain in a single request. It is rebuilt when the usable pods change.
 type plan struct {
 	of         *Pods
 	generation uint64
@@ -32,7 +32,7 @@ type plan struct {
 	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until a slip has turned out too large
 }
 
-// call is a step as it is called within a pod.
+// call describes how a sidecar calls one step.
 type call struct {
 	step    *channel.Subscription
 	service string
@@ -40,19 +40,19 @@ type call struct {
 	key     wire.KeyStep
 }
 
-// run lists steps that can run together in one pod, and the pods that have them all. Normally they are the chain's first few steps. If
-// each answer decides the next step, they are the first step and the pod's steps that might follow it.
+// run is a list of steps for one request to a sidecar, with the pods that host all of them. In a fixed chain, these are the first few
+// steps. With a Broker's Triggers, each answer selects the next step, so they are the first step plus any in the pod that might follow.
 type run struct {
 	calls []call
 	set   *set
-	// holders[i] is the set of pods that can continue the chain at calls[i], if the first pod stops there.
+	// holders[i] is the set of pods that could take over an event if its pod is too busy to run calls[i].
 	holders   []*set
 	keys      []string // keys[n-1] finds the cached, signed routing slip of the first n calls
 	httpLinks bool     // whether a step needs wire.Handshake.HTTPLinks
 	keySteps  string   // the calls, encoded for wire.KeysHeader
 }
 
-// Holds implements channel.PodPlanner.
+// Holds reports whether some pod may be able to run the first steps of c. It implements channel.PodPlanner.
 func (p *Pods) Holds(c *channel.Chain, attemptTimeout time.Duration) bool {
 	l := p.plan(c, attemptTimeout)
 	return l.standIn != nil || len(l.runs) > 0 && len(l.runs[0].calls) > 1
@@ -79,7 +79,7 @@ func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
 	return l
 }
 
-// findRuns works out which of the chain's steps each pod can run together. Pods with the same steps share one entry in l.runs.
+// findRuns fills l.runs. It groups the pods that host the chain's first step by which of the later steps they can also run.
 func (l *plan) findRuns(x *index) {
 	known := map[string]bool{}
 	for _, d := range x.holders[l.calls[0].service] {
@@ -107,7 +107,7 @@ func (l *plan) findRuns(x *index) {
 	slices.SortStableFunc(l.runs, func(a, b run) int { return len(b.calls) - len(a.calls) })
 }
 
-// in returns the plan's calls that the pod d can run.
+// in returns the steps of the plan that pod d hosts. If their order is fixed, it stops at the first step that d lacks.
 func (l *plan) in(d *pod) (calls []call) {
 	for i := range l.calls {
 		if _, ok := d.ports[l.calls[i].service]; ok {
@@ -127,8 +127,8 @@ func servicesOf(calls []call) []string {
 	return services
 }
 
-// resolve fills l.calls by finding each step's Service, up to the first step that has none. If all have one, it adds the possible next
-// steps (c.Followers) that have one too.
+// resolve fills l.calls with the chain's steps, and stops at the first that no sidecar can call. If it reaches the end, it also adds the
+// steps that an answer may trigger next (c.Followers), skipping those that no sidecar can call.
 func (l *plan) resolve(x *index, c *channel.Chain) {
 	for _, s := range c.Steps {
 		resolved, ok := l.call(x, c.StepOf(s))
@@ -181,8 +181,8 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip builds the routing slip that tells pod d's sidecar which calls to make. The slip includes the steps' bearer tokens, which do not
-// expire while it is cached.
+// slip builds the routing slip, which tells pod d's sidecar which steps to call. It includes the steps' bearer tokens. The slip can still
+// be cached, because the tokens outlive the cache entry.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -210,8 +210,8 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 // errToken means that a step's token is currently unavailable.
 var errToken = errors.New("no token")
 
-// header returns the signed routing slip for the first n steps of r, from the signer's cache if possible. If wantsAnswer is set, the
-// sidecar returns the last step's answer even if that step has no reply destination.
+// header returns the signed routing slip for the first n steps of r, from the signer's cache if possible. The sidecar normally discards the
+// last step's answer if that step has no reply destination. Set wantsAnswer to get the answer anyway.
 func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wantsAnswer bool) (header string, err error) {
 	key := wire.Key{Pod: uid, Chain: r.keys[n-1]}
 	if wantsAnswer {
@@ -230,8 +230,8 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns how long the calls can take in the worst case. No call starts after budget has passed, so only one call can overrun
-// it.
+// timeoutOf returns how long the calls can take in the worst case. The sidecar starts no new call once the budget is used up, so the total
+// is at most the budget plus the longest timeout.
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {
@@ -241,20 +241,19 @@ func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	return min(sum, budget+longest, wire.MaxTimeout)
 }
 
-// Running a single step through a sidecar is slower than calling it directly. So the sidecar is bypassed after aloneRuns
-// consecutive requests that ran only one step. One in every tryAgain events still uses the sidecar, to detect when chains get
-// longer.
+// With a Broker's Triggers, we cannot know in advance how many steps a pod will run. If it runs only one, a direct call is faster. So after
+// aloneRuns such requests in a row, we bypass the sidecar. One in tryAgain events still uses it, to notice when chains get longer.
 const (
 	aloneRuns = 16
 	tryAgain  = 64
 )
 
-// leavesPod reports whether to call the first step directly. The sidecar saves nothing if recent events all left the pod after that step.
+// leavesPod reports whether this event should bypass the sidecar, because recent events ran only one step in the pod.
 func (l *plan) leavesPod() bool {
 	return l.chooses && l.standIn == nil && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
 
-// learn counts consecutive sidecar requests that ran only one step, so that leavesPod can decide to bypass the sidecar.
+// learn records how many steps a request to a sidecar ran. After many one-step requests in a row, leavesPod bypasses the sidecar.
 func (l *plan) learn(ran int) {
 	switch {
 	case !l.chooses:
@@ -265,7 +264,7 @@ func (l *plan) learn(ran int) {
 	}
 }
 
-// fit limits n to the number of steps that fit in a routing slip. That limit is unknown until a slip has turned out too large.
+// fit caps n at the number of steps that fit in one routing slip. There is no cap until some slip has exceeded the size limit.
 func (l *plan) fit(n int) int {
 	if maxSteps := int(l.maxSteps.Load()); maxSteps > 0 {
 		return min(n, maxSteps)

@@ -130,8 +130,8 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 	}
 }
 
-// askInTurn makes one handshake, and limits how many run at once. StandIn pods skip the limit, because their handshake waits for a cold
-// start and would hold up other pods.
+// askInTurn makes one handshake, waiting first if too many are in progress. StandIn pods do not count towards that limit: their handshake
+// lasts as long as a cold start, and would block other pods.
 func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, error) {
 	if p.StandIn {
 		return h.ask(ctx, p, onDemand)

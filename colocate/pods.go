@@ -166,7 +166,7 @@ func (p *Pods) SetMap(m *Map) error {
 	return nil
 }
 
-// keepPods replaces p.pods with the pods of the Map. It is called with p.mu held.
+// keepPods syncs p.pods with the Map. Unchanged pods keep their state. The caller must hold p.mu.
 func (p *Pods) keepPods() {
 	wanted := make(map[string]*Pod, len(p.mapped.Pods))
 	for i := range p.mapped.Pods {
@@ -197,8 +197,8 @@ func (p *pod) stop() {
 	}
 }
 
-// wakeOnDemand wakes the scaled-to-zero pods that could run l's steps, by starting their handshakes. A pod that hosts only one step is
-// left asleep, because that step is called directly. StandIn pods are used even for one step.
+// wakeOnDemand starts handshakes with the scaled-to-zero pods that the plan could use, which makes them scale up. A pod is worth waking
+// only if it can run at least two of the steps, or is a StandIn.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
 		if len(l.in(d)) < 2 && !d.StandIn {
@@ -249,8 +249,8 @@ func (p *Pods) startHandshake(d *pod) {
 	})
 }
 
-// askAgain refreshes what we know about a sidecar that lacked something an event needed. The sidecar may have restarted with other flags
-// since, which only a new handshake would reveal.
+// askAgain repeats the handshake in the background. Call it when a sidecar lacks a feature, or an event exceeds its size limit. The sidecar
+// may have restarted with other flags, and only a new handshake would show that.
 func (p *Pods) askAgain(d *pod, was *wire.Handshake) {
 	last, now := d.askedAgain.Load(), time.Now().UnixNano()
 	if now-last < int64(askAgainAfter) || !d.askedAgain.CompareAndSwap(last, now) {
@@ -267,7 +267,7 @@ func (p *Pods) askAgain(d *pod, was *wire.Handshake) {
 	}
 }
 
-// resetOnDemand resets an OnDemand pod after a failed handshake, so that the next chain starts a new handshake.
+// resetOnDemand forgets the failed handshake of a pod that scales to zero, so that the next chain for that pod tries again.
 func (p *Pods) resetOnDemand(d *pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -357,7 +357,7 @@ func (s *set) update(x *index) {
 	s.Update(replicas)
 }
 
-// holds returns the length of the longest prefix of services that the pod hosts.
+// holds counts the services that the pod hosts, from the start of the list up to the first that it lacks.
 func (p *pod) holds(services []string) int {
 	for i, name := range services {
 		if _, ok := p.ports[name]; !ok {

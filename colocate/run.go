@@ -19,8 +19,8 @@ const (
 	defaultQuiet = 30 * time.Second
 	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// Run gives up on sidecars and lets the steps be called directly after maxTries pods in a row, or after waiting defaultMaxWait for a
-	// free slot. The count of tries restarts when a slot is freed.
+	// Run tries at most maxTries pods in a row, and waits at most defaultMaxWait for a free slot. After that, the engine calls the steps
+	// directly. The count of tries restarts when a freed slot wakes Run.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
@@ -163,8 +163,8 @@ func (a *attempt) choose() bool {
 	return false
 }
 
-// take makes r the steps of this attempt. The routing slip will list a.n of them, and at most a.maxSteps may run. The two differ only if
-// the sidecar chooses the route.
+// take selects r's steps for this attempt. It sets how many are sent to the sidecar (a.n), and how many it may run (a.maxSteps). A sidecar
+// that chooses the route may be sent more steps than it may run.
 func (a *attempt) take(r *run) {
 	a.steps, a.n = r, len(r.calls)
 	if !a.plan.chooses {
@@ -238,8 +238,8 @@ func (a *attempt) send(ctx context.Context) egress.Result {
 	a.request.Quiet = a.pods.quiet
 	switch {
 	case a.pod.OnDemand:
-		// Knative Serving drops all heartbeats after the first, so allow silence until the timeout. If the pod dies, Serving responds in
-		// its place.
+		// Knative Serving forwards only the sidecar's first heartbeat, so do not expect more. We still notice if the pod dies, because
+		// Serving then answers the request itself.
 		a.request.Quiet = timeout
 	case a.pod.proxied.Load():
 		a.request.Quiet = timeout

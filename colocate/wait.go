@@ -11,7 +11,7 @@ import (
 // A pod that answers "busy" is skipped for a while. If that leaves no pod, Run waits in a queue. When a chain from this process ends, it
 // wakes the first waiter that can use its pod. We cannot see other processes' chains end, so waiters also retry on a timer.
 
-// pollInterval is how long to wait before retrying a busy pod if the balancer has no backoff pending for it.
+// pollInterval is the default wait before retrying a busy pod. It applies if the balancer does not say how long to wait.
 const pollInterval = 20 * time.Millisecond
 
 // waitingRuns is the queue of Run calls that wait for a free slot.
@@ -20,7 +20,7 @@ type waitingRuns struct {
 	runs []*attempt
 }
 
-// chainEnded offers the slot that a chain has freed in d to the first waiter that can use it.
+// chainEnded is called when a chain frees its slot in pod d. It wakes the first waiting Run call that can use that pod.
 func (p *Pods) chainEnded(d *pod) {
 	w := &p.waiting
 	w.mu.Lock()
@@ -36,7 +36,7 @@ func (p *Pods) chainEnded(d *pod) {
 	d.vacated.Add(1)
 }
 
-// resume ends the backoff of the busy pod d, so that this attempt can pick it. It returns false if the attempt cannot use d.
+// resume tells the balancer that pod d is no longer busy, so that this attempt can pick it. It returns false if d lacks the needed steps.
 func (a *attempt) resume(d *pod) (found bool) {
 	for i := range a.plan.runs {
 		if r := &a.plan.runs[i]; len(r.calls) >= a.minSteps && (*r.set.holders.Load())[d.ID] == d {
@@ -47,8 +47,8 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait blocks until a busy pod may have a free slot, and reports whether to try again. An event that a pod returned in mid-chain does not
-// wait, because writing it to the log is faster.
+// wait blocks until a busy pod may have a free slot, and reports whether to try again. It returns false at once for an event that another
+// pod gave back in the middle of a chain, because writing that event to the log is faster than waiting.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
@@ -91,8 +91,8 @@ func (a *attempt) nextFree() (soonest time.Duration) {
 	return soonest
 }
 
-// enqueue queues the attempt to wait for a slot; one that has waited before goes first. It returns false without queueing if a slot was
-// freed since the last try, because the attempt has missed that wake-up.
+// enqueue adds the attempt to the queue for free slots, at the front if it has waited before. If a slot was freed since its last try, no
+// wake-up would come for that slot. enqueue then returns false instead, and the caller should retry at once.
 func (a *attempt) enqueue(full *pod, first bool) bool {
 	w := &a.pods.waiting
 	w.mu.Lock()
@@ -100,8 +100,7 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	// This attempt was woken because the pod has a free slot. The balancer skipped the pod only because an outdated "busy" answer arrived
-	// afterwards. So retry now instead of waiting.
+	// We were woken for a free slot in this pod. Then a stale "busy" answer arrived and made the balancer skip the pod. Retry at once.
 	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):

@@ -5,8 +5,8 @@
 //	                 -- Open -> entry, then chunk by chunk: the next message of the object's subject
 //	                 -- List -> entries; then chunks that have none
 //
-// A range read has to find chunk k, which is at least k messages after the first chunk in the stream. A consumer created at that
-// sequence reports how many chunks remain, which shows how many still have to be skipped.
+// All objects share one stream, so their chunks can interleave. To find chunk k, a range read jumps k messages past the first chunk and
+// creates a consumer there. The consumer reports how many of the object's chunks remain, which shows how much further to jump.
 //
 // List reads the entries of all objects whatever the prefix, because JetStream indexes them only by their encoded names.
 // Deduplication notes, which can number in the millions, are therefore not stored as objects: see once.go.

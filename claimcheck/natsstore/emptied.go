@@ -17,8 +17,9 @@ const (
 	electionTime = 3 * time.Second
 )
 
-// recreateIfEmptied recreates the bucket after the NATS server has lost all its data. It returns nil if the bucket now exists. If other
-// old streams survived, the bucket may only be damaged and skipped at startup. That gives an error, so that an operator can restore it.
+// recreateIfEmptied recreates a missing bucket, but only if the NATS server has lost all its data. It returns nil if the bucket now exists.
+// If other old streams survived, the server may just have skipped a damaged bucket at startup. An operator could still restore that bucket,
+// so the function returns an error instead.
 func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -24,7 +24,8 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	if err := s.reachable(); err != nil {
 		return err
 	}
-	// List the chunks before the objects, so that an upload that completes in between is not reported as partial.
+	// Chunks without an object are reported as unfinished uploads. List the chunks first: otherwise an upload that completes between the
+	// two listings would look unfinished.
 	orphans, err := s.subjects(ctx, prefix)
 	if err != nil {
 		return err
@@ -45,8 +46,8 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	return s.listMessages(ctx, prefix, yield)
 }
 
-// subjects returns the subjects of all chunks, for finding those that belong to no object. Such chunks have no name, so a non-empty prefix
-// matches none.
+// subjects returns the subjects of all chunks, so that list can find the leftovers of unfinished uploads. Leftovers have no object name
+// that a prefix could match, so it returns nil if a prefix is given.
 func (s *store) subjects(ctx context.Context, prefix string) (map[string]uint64, error) {
 	if prefix != "" {
 		return nil, nil

@@ -10,15 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Deduplication notes (see claimcheck.IsOnceNote) are tiny and numerous, so each is a plain stream message instead of a NATS object.
-// Objects cost the server two subjects each, and this many would slow down every listing.
+// The store may hold millions of tiny notes that detect duplicates (see claimcheck.IsOnceNote). As NATS objects, they would need two
+// subjects each and slow down every listing. So each is stored as a plain stream message.
 
-// isMessage reports whether the named object is stored as a single message. Names with a dot are excluded, because they may not
-// form a valid subject.
+// isMessage reports whether name is stored as a plain message instead of a NATS object. The name becomes part of the message's subject, so
+// it must not contain dots, which could make the subject invalid.
 func isMessage(name string) bool { return claimcheck.IsOnceNote(name) && !strings.Contains(name, ".") }
 
-// messageSubject returns a note's subject. It has one more token than a chunk subject, so that List does not mistake the note for
-// a partial object.
+// messageSubject returns the subject of a note that is stored as a plain message. The extra "once." token keeps it from matching the
+// wildcard for chunks, so List does not mistake it for an unfinished upload.
 func (s *store) messageSubject(name string) string { return s.chunks("once." + name) }
 
 func (s *store) putMessage(ctx context.Context, name string, r io.Reader) error {

@@ -40,8 +40,8 @@ const (
 // errReplaced says that a Put has deleted the chunks that were being read.
 var errReplaced = fmt.Errorf("%w: the object was replaced while it was read", claimcheck.ErrUnavailable)
 
-// openObject opens a byte range of an object. It fetches the first chunk right away, so a concurrent Put cannot break the read of a
-// one-chunk object.
+// openObject opens a byte range of an object, and fetches the first chunk right away. A one-chunk object is then entirely in memory, and
+// stays readable even if a concurrent Put replaces it.
 func (s *store) openObject(ctx context.Context, name string, offset, length int64) (*reader, error) {
 	info, entry, err := s.info(ctx, name)
 	if err != nil {
@@ -138,8 +138,8 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek skips ahead to chunk k of the object's n chunks, and may stop short of it. The entry argument is the stream sequence of the
-// object's metadata.
+// seek moves the reader to chunk k of n without downloading the chunks in between. If it only reaches an earlier chunk, reads discard the
+// extra bytes. The entry argument is the stream sequence of the object's metadata message.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {

@@ -16,12 +16,12 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// scanAlone is how many messages a scan fetches directly from the leader after its consumer stops early. It then tries a new consumer.
+	// If a scan's consumer stops early, the scan fetches scanAlone messages one by one from the stream's leader, then tries a new consumer.
 	scanAlone = 256
 )
 
-// scan reads the messages of some subjects in order, and calls show for each. It uses a consumer for speed. Because the consumer's replica
-// may lag, scan asks the stream's leader for the last sequence and for any missing messages.
+// scan reads the messages of some subjects in order, and passes each to its show callback. It reads through a consumer, which is fast but
+// may run on a lagging replica. So it asks the stream's leader where the messages end, and for any that the consumer did not deliver.
 type scan struct {
 	s        *store
 	subjects string
@@ -64,8 +64,8 @@ func (c *scan) take(m *message) error {
 	return c.show(m)
 }
 
-// fromConsumer reads as far as it can with a new consumer. It is no error if the consumer stops, fails or skips a message: scan.run
-// continues from that point.
+// fromConsumer creates a consumer and reads as many messages as it can. If the consumer stops, fails or skips a message, it returns nil,
+// and the caller fetches the next messages from the stream's leader.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()

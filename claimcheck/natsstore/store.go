@@ -75,8 +75,8 @@ var (
 	_ claimcheck.Spacious  = (*store)(nil)
 )
 
-// Space implements claimcheck.Spacious. It uses the first of these that applies: the bucket's own limit, the disk of Config.Dir,
-// or the account's limit if Config.AccountLimits is set. Otherwise space is unlimited.
+// Space implements claimcheck.Spacious. If the bucket has a size limit, it measures against that. Otherwise it measures the disk (if
+// Config.Dir is set), or else the account's limit (if Config.AccountLimits is set). With none of these, space is unlimited.
 func (s *store) Space(ctx context.Context) (used, free int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

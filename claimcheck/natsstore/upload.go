@@ -136,7 +136,7 @@ func (u *uploader) sendAll(r io.Reader) error {
 	return context.Cause(u.ctx)
 }
 
-// undo deletes the chunks. Chunks that cannot be deleted now are listed as partial, and swept.
+// undo deletes the chunks of a failed upload. If that fails too, List reports them as Partial, and a later sweep deletes them.
 func (u *uploader) undo(name string) {
 	u.ctx = context.WithoutCancel(u.ctx)
 	for i := range u.slots {
@@ -169,7 +169,7 @@ func (u *uploader) fill(s *slot, r io.Reader) (n int, more bool, err error) {
 	return n, true, nil
 }
 
-// largeBuffers pools the buffers of acknowledged chunks. After a failure a buffer is not pooled, as the client may still use it.
+// largeBuffers pools chunk buffers. Return a buffer only after the server has acked its chunk: until then the NATS client may use it.
 var largeBuffers sync.Pool
 
 // grow enlarges the buffer, up to maxBytes. Buffers start small, because many objects are smaller than a large chunk.

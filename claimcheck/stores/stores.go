@@ -59,6 +59,6 @@ func TakesCredentials(rawURL string) bool { return payloadstores.TakesCredential
 // WithCredentials returns a URL for the same store that reads its credentials from file.
 func WithCredentials(rawURL, file string) string { return payloadstores.WithCredentials(rawURL, file) }
 
-// WithAccountLimits changes a store URL so that the store asks its JetStream account how much space is free. It affects only URLs that use
-// the Options.NATS connection.
+// WithAccountLimits returns a URL for the same store that takes its free space from the JetStream account's storage limit. URLs that do not
+// use the Options.NATS connection are returned unchanged.
 func WithAccountLimits(rawURL string) string { return payloadstores.WithAccountLimits(rawURL) }

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// These tests check that a store never reports "not found" when it is unsure, but returns ErrUnavailable. Callers act on "not found" for
-// good, for example by giving a payload up as lost.
+// These tests check that a store returns ErrUnavailable, not ErrNotFound, when it cannot tell whether an object exists. Callers treat
+// ErrNotFound as final: they may declare the payload lost.
 
 // readers is the number of goroutines that readWhile starts.
 const readers = 4
@@ -145,7 +145,7 @@ func hasBytes(ctx context.Context, s claimcheck.Store, name string, from int64, 
 	return err
 }
 
-// hasObjects returns an error unless s lists the wanted number of objects, ignoring those written by readsItsWrites.
+// hasObjects checks that s lists the wanted number of complete objects. It ignores "fresh/", where the readsItsWrites check writes.
 func hasObjects(ctx context.Context, s claimcheck.Store, want int) error {
 	got := 0
 	for o, err := range s.List(ctx, "") {

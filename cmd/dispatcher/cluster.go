@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )
 
-// clusterCommands need the Kubernetes libraries. Build tags can omit these commands, which halves the code to compile.
+// clusterCommands are the commands that need the Kubernetes libraries. The build tags nocluster and lean omit them, to halve the code.
 var clusterCommands = []cli.Command{runCommand, storeCommand, historyCommand}
 
 var runCommand = cli.Command{

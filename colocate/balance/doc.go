@@ -21,8 +21,8 @@
 //
 // # Decisions
 //
-// An event leaves a busy pod only if the expected saving exceeds a margin. The margin is the duration of the hand-off, capped at
-// that of four payload transfers. It exists because large payloads take bandwidth from others, and waits are estimates. In
-// simulations at 30 to 90 % load, these alternatives were no better: always staying, always leaving, and choosing a pod before
-// each step. Another, leaving only if a slot is free elsewhere, fails when all chains start in one pod.
+// An event leaves a busy pod only if that is clearly faster than waiting, because moving large payloads takes bandwidth from others, and
+// waits are only estimates. [Set.SpillAfter] describes the safety margin. In simulations at 30 to 90 % load, these alternatives were no
+// better: always staying, always leaving, and choosing a pod before each step. Leaving only if another pod has a free slot works badly when
+// all chains start in one pod.
 package balance

@@ -25,9 +25,9 @@ type Outlier struct {
 	// BaseTime is the length of a replica's first ejection. Each consecutive ejection lasts BaseTime longer, up to MaxTime. The
 	// defaults are 30s and 5min.
 	BaseTime, MaxTime time.Duration
-	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never ejected. If
-	// the set shrinks so that this fraction is exceeded, all ejected replicas are used again. With so many failing, the network is the
-	// likelier cause.
+	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never ejected.
+	// Removing healthy replicas can push the fraction above MaxShare. All ejected replicas are then used again, because when so many fail,
+	// the fault is more likely in the network.
 	MaxShare float64
 }
 

@@ -28,7 +28,7 @@ type pod struct {
 	rated   time.Duration
 }
 
-// rateFades is the time constant with which a pod's measured call rate decays.
+// A pod's call rate is a moving average. A past call's weight in it shrinks by a factor of e every rateFades.
 const rateFades = 10 * time.Second
 
 func (p *pod) rateAt(now time.Duration) float64 {

@@ -9,14 +9,14 @@ import (
 
 // Replica is a pod as a member of a set.
 type Replica struct {
-	// ID names the pod in all sets.
+	// ID identifies the pod. A pod that belongs to several sets must have the same ID in each.
 	ID string
 	// Zone is the pod's zone; empty if unknown.
 	Zone string
 	// Weight is the pod's share of the work relative to the other members; 1 if not positive.
 	Weight int
-	// Steps translates the caller's step names, as given to SpillAfter and HandOff, to the names in this replica's load reports. Unlisted
-	// names are used as they are. The map must not change.
+	// Steps is needed if the pod's load reports use other step names than the caller does. It maps the names passed to SpillAfter and
+	// HandOff to the reported names. Unlisted names are used as they are. The map must not change.
 	Steps map[string]string
 }
 
@@ -103,7 +103,7 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	case m == nil:
 		m = st.all.pick(policy, key, &q)
 	case m.wait("", now) > 0:
-		// The chain would have to wait in the nearby replica. Use another zone if that is faster.
+		// The replica in our own zone is busy. Pick again among all zones, and take whichever of the two would start sooner.
 		if far := st.all.pick(policy, key, &q); far != m && far.delay(now) < m.delay(now) {
 			m = far
 		}
@@ -111,8 +111,8 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
-// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks among the replicas that allowed accepts. Set
-// anyway to include replicas that were ejected for failing.
+// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and considers only replicas for which allowed(id) is
+// true. If the last argument is true, it also considers replicas that were ejected for failing.
 func (s *Set) PickAmong(key string, allowed func(replica string) bool, anyway bool) (Choice, bool) {
 	q := query{set: s, now: s.b.now(), allowed: allowed, panics: anyway}
 	return q.choose(s.state.Load().all.pick(Policy(s.b.policy.Load()), key, &q))
@@ -124,7 +124,7 @@ func (s *Set) Ejected(replica string) bool {
 	return m != nil && m.health.ejected(s.b.now())
 }
 
-// Activity returns this process's calls in flight at a replica, and its recent calls per second, in all sets together.
+// Activity returns this process's traffic to a replica: calls in flight, and recent calls per second. Calls through other sets count too.
 func (s *Set) Activity(replica string) (calls int, rate float64) {
 	m := s.state.Load().all.find(replica)
 	if m == nil {

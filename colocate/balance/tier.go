@@ -16,7 +16,7 @@ type candidate struct {
 	weight int
 }
 
-// newTier builds a tier from the candidates. The second argument is the tier being replaced, or nil.
+// newTier builds a group of replicas to pick from. If it replaces an earlier group, pass that as old, and otherwise nil.
 func newTier(cs []candidate, old *tier) *tier {
 	t := &tier{candidates: cs, byID: make(map[string]*member, len(cs))}
 	for _, c := range cs {
@@ -64,8 +64,8 @@ func (t *tier) scan(i int, q *query) *member {
 	return nil
 }
 
-// leastRequest returns the less loaded of two random replicas, allowing for their weights. Always taking the least loaded of all would
-// send every process to the same replica. If the winner would make the chain wait, more replicas are compared.
+// leastRequest compares two random replicas, and returns the one with less load for its weight. If that one is busy, it compares more. It
+// does not simply take the least loaded of all, because every process would then choose the same replica.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
 	if m != nil && q.allowed != nil {
@@ -78,8 +78,9 @@ func (t *tier) leastRequest(q *query) *member {
 	return first
 }
 
-// leastOfAll improves on the pick m when replicas send no load reports. An idle m is kept, since it must have a free slot. A busy m is
-// replaced by the least loaded member, by weight. The search starts at random, so that processes break ties differently.
+// leastOfAll double-checks the chosen replica m when there are no load reports to show whether it has a free slot. If we have no calls in
+// flight to m, it returns m. Otherwise it returns the replica with the least load for its weight. The search starts at a random index, so
+// that processes break ties differently.
 func (t *tier) leastOfAll(m *member, q *query) *member {
 	if m.own.Load() == 0 {
 		return m
@@ -116,8 +117,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	return a.member
 }
 
-// from returns the first candidate that q allows, searching from index i and wrapping around. It never returns except. The result may be
-// nil.
+// from searches from index i, wrapping around, and returns the first candidate that q allows, or nil. It skips the "except" candidate.
 func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	for k := range n {
 		if c := &t.candidates[(i+k)%n]; c != except && q.allows(c.member) {
@@ -127,7 +127,7 @@ func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	return nil
 }
 
-// less reports whether a would have less load per weight than b, if each got one more chain.
+// less reports whether a is the better choice for one more chain. It compares (load+1)/weight.
 func (q *query) less(a, b *candidate) bool {
 	return (a.load(q.now)+1)*float64(b.weight) < (b.load(q.now)+1)*float64(a.weight)
 }

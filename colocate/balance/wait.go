@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Trust in a pod's load report fades as the report ages. Short chains change a pod's queue faster, so the fade time is fadesAfter times
-// the average chain duration, clamped to [minFade, maxFade].
+// A pod's load report counts for less as it ages. The shorter the pod's chains, the sooner the report is out of date. So the time constant
+// of the decay is fadesAfter times the average chain duration, clamped to [minFade, maxFade].
 const (
 	fadesAfter = 10
 	minFade    = 10 * time.Millisecond
@@ -57,18 +57,17 @@ func (p *pod) delay(now time.Duration) float64 {
 	return wait + p.link.roundTrip
 }
 
-// Moving an event to another pod must beat waiting by a safety margin. The margin is at most maxMarginTransfers times the payload's
-// transfer time.
+// An event moves to another pod only if the time saved exceeds a safety margin. That margin is at most maxMarginTransfers times the time to
+// transfer the payload out of one pod and into the other.
 const maxMarginTransfers = 4
 
-// SpillAfter returns how long a chain may wait for a slot at a replica's step before the pod returns it to the dispatcher.
+// SpillAfter tells a pod how long to let an event wait for a busy step, before it gives the event back to the dispatcher.
 //
-// It returns 0 if a hand-off to another replica would be clearly faster. A hand-off costs the time to transfer the payload out
-// and in, plus the wait at the other replica. It must win by a margin, because transfers use bandwidth and waits are only
-// estimates. The margin grows with the payload, but never exceeds the hand-off's own cost.
+// It returns 0 if moving the event to another replica would be clearly faster than waiting. Moving costs two transfers of the payload, plus
+// the wait at the other replica. A safety margin is added to that cost, because transfers use bandwidth and waits are only estimates. The
+// margin grows with the payload, and at most doubles the cost.
 //
-// Otherwise it returns the given limit. In simulations, shorter or variable waits made chains change pods needlessly when all
-// pods were equally busy.
+// Otherwise it returns limit. In simulations, shorter or variable waits made events change pods needlessly when all pods were equally busy.
 func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duration, exclude ...string) time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	here := st.all.find(replica)
@@ -88,8 +87,8 @@ func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duratio
 	return limit
 }
 
-// HandOff chooses the replica that is likely to run the given step soonest, for an event that a busy pod has returned. It returns
-// false if all replicas are excluded or unavailable. The caller must call Choice.Done exactly once.
+// HandOff finds another replica for an event that a busy pod has given back. It chooses the one that is likely to start the step soonest,
+// and returns false if all are excluded or unavailable. The caller must call Choice.Done exactly once.
 func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bool) {
 	st, now := s.state.Load(), s.b.now()
 	q := query{set: s, now: now, exclude: exclude, panics: s.panics(st, now)}
@@ -97,11 +96,11 @@ func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bo
 	return q.choose(m)
 }
 
-// sample is the maximum number of replicas that soonest compares.
+// sample limits how many replicas are compared when looking for the shortest wait.
 const sample = 8
 
-// soonest returns the member, other than the given one, that would start the step first, and the delay in seconds. If no member
-// is available, it returns nil and infinity.
+// soonest returns the replica that could start the step first, and the seconds until then. It compares only a sample of the replicas, and
+// skips the "except" one. If none is available, it returns nil and infinity.
 func (q *query) soonest(t *tier, except *member, step string, payload int64) (*member, float64) {
 	n := len(t.candidates)
 	from := 0

@@ -59,7 +59,7 @@ type position struct {
 // next returns the step to call at position p.
 func (c *chain) next(p *position) *call { return &c.slip.calls[c.index(p)] }
 
-// index returns the index in c.slip.calls of the step to call at position p.
+// index returns the index in c.slip.calls of the next step to call, given the chain's progress p.
 func (c *chain) index(p *position) int {
 	if c.slip.Choose {
 		return int(p.order[p.at])
@@ -83,7 +83,7 @@ func (c *chain) advance(p *position, reply *event.Event) {
 	}
 }
 
-// follow selects the first unvisited step whose conditions match the current event. If there is none, it ends the chain.
+// follow chooses the next step: the first whose filter matches the current event and that has not run yet. If none does, the chain ends.
 func (c *chain) follow(p *position) {
 	for i := range c.slip.calls {
 		if plain.All(c.slip.calls[i].If, p.event) && !slices.Contains(p.order, uint8(i)) {
@@ -98,7 +98,7 @@ func (c *chain) follow(p *position) {
 // and runs the chain again.
 var errLost = errors.New("the event was lost in the pod")
 
-// run calls the steps in order until the chain completes or has to return to the dispatcher. On error there is no outcome to send.
+// run calls the steps until the chain completes or must stop early, and fills in c.outcome. If it returns an error, c.outcome is not valid.
 func (c *chain) run(ctx context.Context) error {
 	defer c.abort()
 	for c.at < c.end {
@@ -137,7 +137,7 @@ func (c *chain) run(ctx context.Context) error {
 	return nil
 }
 
-// mayCall tries to take a slot at the step. It returns 0 on success, and otherwise the reason why the chain must stop there.
+// mayCall checks that the chain may continue, and waits for a free slot at the next step. It returns 0, or the reason for stopping.
 func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	if c.relay.early != nil {
 		return 0 // relay.Offer has already made the checks below, taken a slot and started the call
@@ -175,18 +175,19 @@ func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	return 0
 }
 
-// risk returns how much processing time would be lost if the pod died now. Time spent transferring data does not count.
+// risk returns how much work would have to be redone if the pod died now: the chain's running time, minus data transfers.
 func (c *chain) risk(now time.Time) time.Duration {
 	return now.Sub(c.began) - c.reading - c.outcome.Moved
 }
 
-// needsCheckpoint reports whether the event has to be stored before its step gets it.
+// needsCheckpoint reports whether the chain must stop so that the dispatcher can store the event. That is the case if a crash would lose
+// too much work, or if the event is scheduled for later delivery.
 func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 
-// away records that the step cannot be called here, because it is not listening or the pod is stopping. The result is always
-// wire.Overload, which lets another pod take over.
+// away records in the outcome that the step is not listening or the pod is stopping. It returns wire.Overload, because that reason makes
+// the dispatcher try another pod.
 func (c *chain) away(why error) wire.Reason {
 	c.outcome.Seen = wire.Seen{Away: true, Error: why.Error()}
 	return wire.Overload
@@ -198,7 +199,7 @@ func (c *chain) wantsEntered(p *position) bool {
 	return c.slip.Entering && p.at == len(c.slip.calls)-1
 }
 
-// enter saves the last step's input event. It returns false if the event is too large.
+// enter copies the last step's input to c.entered, to be sent back for a possible dead letter. It returns false if it is too large.
 func (c *chain) enter() bool {
 	if c.event.Payload != nil || len(c.event.Data) > wire.MaxEntering {
 		return false
@@ -240,7 +241,7 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 // send calls the step with the current event. The call may already be running, fed by the previous step's streamed answer; send then only
 // waits for it. If the step gets a URL in place of the data, that URL is returned as link.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// Advance the chain's trace context even if relay.Offer has already started this call, because Offer advanced only a copy.
+	// Call traced even if this call has already started. It advances the trace context, and relay.Offer did that only on a copy.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""
@@ -256,7 +257,7 @@ func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.R
 	return c.s.client.Send(ctx, r, call.Format, call.timeout), link
 }
 
-// request builds the request that sends e to the step at position l.from.
+// request builds the request that sends e to a step. l.from says which step.
 func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egress.Request {
 	call := c.next(&l.from)
 	r := &egress.Request{Target: &call.target, Event: e, Namespace: call.Namespace, PreferReply: true, Extra: extra, ReplyOwner: c.owner}
@@ -273,10 +274,10 @@ func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egre
 // wantsFiles reports whether a step of the chain gets large events as files.
 func (c *chain) wantsFiles() bool { return c.s.Claims != "" && c.slip.reference }
 
-// unwanted reports whether the answer of the step at p will be discarded.
+// unwanted reports whether the next step is the last one, and the dispatcher does not need its answer.
 func (c *chain) unwanted(p *position) bool { return c.slip.Discard && p.at == len(c.slip.calls)-1 }
 
-// traced returns the event with the trace context for the next step's call. Each call advances p.trace.
+// traced returns the event to send to the next step, with its trace context set. It advances p.trace, so call it once per step.
 func (p *position) traced() *event.Event {
 	if !p.tracing {
 		return p.event
@@ -307,8 +308,7 @@ func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.
 	case wire.Status:
 		c.outcome.Seen.Status, c.outcome.Seen.RetryAfter, c.outcome.Seen.Body = res.Status, res.RetryAfter, res.Body
 	case wire.Unreachable:
-		// Check whether the connection broke because the step's container exited. If so, tell the dispatcher: the step may or may
-		// not have read the event.
+		// If the step no longer listens, its container exited during the call. Tell the dispatcher, as the step may have read the event.
 		if !st.listens(ctx, &c.s.dialer) {
 			st.markDown()
 			c.outcome.Seen.Ended = true

@@ -32,8 +32,8 @@ type conn struct {
 	raw   syscall.RawConn // nil if disconnects cannot be detected
 	watch *watch
 
-	// ctx is cancelled when the connection closes. All its requests share ctx, which saves the client that calls the steps from watching a
-	// new context for each request.
+	// ctx is cancelled when the connection closes. All requests on the connection share it, because the HTTP client that calls the steps
+	// has extra work for each new context that it must watch.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -119,8 +119,8 @@ func (c *conn) hungUp() (gone bool) {
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == nil:
-			// The client is gone at EOF (n == 0). With TLS it is also gone if data has arrived, because all that a waiting client sends is
-			// close_notify.
+			// n == 0 means EOF. A TLS client sends close_notify before EOF, and nothing else while it waits. So with TLS, any data means
+			// that the client is gone.
 			optional, _ := c.Conn.(*optionalTLS)
 			gone = n == 0 || optional != nil && optional.encrypted != nil
 		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EINTR):

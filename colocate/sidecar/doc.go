@@ -19,17 +19,18 @@
 //	 <-- 200, outcome, event --- completed: the last answer, or none
 //	                             spilled: the event entering k, and why
 //
-// A sidecar has no broker, no secret and no state. Package egress interprets a step's answer, as in the dispatcher, and every
-// failure is left to the dispatcher to handle. Only files in the claims folder outlive a process. At startup, a sidecar deletes
-// the files there that have its name prefix.
+// A sidecar needs no broker connection or secret, and keeps no state. It calls steps with package egress, as the dispatcher does, but
+// leaves all failure handling to the dispatcher. Only its payload files in the claims folder (Config.Claims) outlive the process. The next
+// sidecar recognizes them by their name prefix, and deletes them at startup.
 //
 // # Payloads
 //
-// Data up to Config.Inline stays in memory. So does larger data while half of Config.Memory is free, unless a step takes it by
-// reference. Otherwise the data goes to a file in the claims folder, which is deleted when its chain ends. A step that takes data
-// by reference gets the file's URL in the dataref attribute. It may answer with the URL of a file that it wrote to the folder,
-// which the chain then takes over and renames. Such URLs never leave the pod in an answer, even alongside data. A dataref set by
-// a client or another step is passed on unchanged.
+// Data up to Config.Inline stays in memory. So does larger data while half of Config.Memory is free. Otherwise the data goes to a file in
+// the claims folder, which is deleted when its chain ends.
+//
+// A step can ask for large data by reference. The data then always goes to a file, and the step gets the file's URL in the dataref
+// attribute. The step may answer with the URL of a file that it wrote to the folder; the chain renames that file and owns it. These URLs
+// are always removed before an answer leaves the pod. Any other dataref, from a client or a step, is passed on unchanged.
 //
 // In a chain without references, a large answer may be streamed to the next step: see relay.go.
 //

@@ -36,7 +36,7 @@ type refusal struct {
 
 func notMine(status int, err error) *refusal { return &refusal{status, wire.NotMine, err} }
 
-// tooLarge refuses an oversized event. Like any chain that stops early, it responds with 200 and gives the reason in the outcome header.
+// tooLarge refuses an oversized event. The status is 200, as for any chain that stops early; the outcome header gives the reason.
 func tooLarge(err error) *refusal { return &refusal{http.StatusOK, wire.TooLarge, err} }
 
 func (r *refusal) Error() string { return r.err.Error() }
@@ -103,8 +103,8 @@ func (s *Server) absent(ctx context.Context, c *chain) error {
 	return nil
 }
 
-// admit reserves memory and a slot at the first step for a new chain. It returns false if the pod is busy. Two kinds of request get their
-// slot later: one that may queue for it (Limits.Wait), and a large event, whose slot would sit idle during the upload.
+// admit reserves memory for a new chain, and a slot at its first step. It returns false if the pod is busy. A request with Limits.Wait is
+// admitted even if no slot is free, and queues later. A large event gives its slot back, so as not to block it during the upload.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)
@@ -285,8 +285,8 @@ func (s *Server) busy(ctx *fasthttp.RequestCtx) {
 	ctx.Response.Header.Set("retry-after", fmt.Sprint(retryAfter))
 }
 
-// away refuses a chain because a step is down or the pod is stopping. It sends no Retry-After, which would make older dispatchers wait for
-// this pod in vain.
+// away refuses a chain because a step is down or the pod is stopping. It omits Retry-After, because that header would make older
+// dispatchers wait for this pod instead of trying another.
 func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 	linger(ctx)
 	ctx.SetStatusCode(http.StatusServiceUnavailable)
@@ -296,8 +296,8 @@ func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 // fasthttpReads is the largest unread request body that fasthttp drains. For a larger body it closes the connection.
 const fasthttpReads = 256 << 10
 
-// linger keeps an early response from being lost to a connection reset. Call it when responding without reading the request body. If
-// fasthttp will not drain so large a body, we drain it before closing the connection.
+// linger must be called when responding without reading the request body. Closing a connection with unread data resets it, and the client
+// may lose the response. fasthttp drains small bodies itself. For other bodies, linger makes conn.Close drain them.
 func linger(ctx *fasthttp.RequestCtx) {
 	if n := ctx.Request.Header.ContentLength(); n >= 0 && n <= fasthttpReads {
 		return
@@ -379,7 +379,7 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// Small data stops counting against the memory budget before it is sent. That is harmless, because fasthttp holds it only briefly.
+		// This releases the data from the memory budget just before fasthttp sends it. That is harmless, because the data is small.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}
@@ -410,7 +410,7 @@ type sending struct {
 // WriteTo implements io.WriterTo, because fasthttp would otherwise read only 4 KiB at a time.
 func (s *sending) WriteTo(w io.Writer) (int64, error) { return copyTo(w, s.Reader) }
 
-// copyTo copies r to w with a buffer that is large enough for loopback. Data that is already in memory is written directly.
+// copyTo is io.Copy with a large pooled buffer, which is faster on loopback.
 func copyTo(w io.Writer, r io.Reader) (_ int64, err error) {
 	defer panics.AsError(&err) // return a panic as an error, because fasthttp would swallow it
 	buf, _ := copyBuffers.Get().(*[copyBuffer]byte)

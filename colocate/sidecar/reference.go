@@ -20,7 +20,7 @@ import (
 // dataref is the attribute of CloudEvents' Dataref extension.
 const dataref = "dataref"
 
-// link returns the URL that steps get for a payload. It starts with the given base, or is a file URL if the base is "".
+// link returns the URL from which a step can read the file: base plus the file's name, or a file:// URL if base is "".
 func (f *file) link(base string) string {
 	if base != "" {
 		return base + f.name
@@ -28,8 +28,8 @@ func (f *file) link(base string) string {
 	return (&url.URL{Scheme: "file", Path: filepath.Join(f.spool.dir, f.name)}).String()
 }
 
-// byReference returns a copy of e that has the URL of its payload file in place of the data. It also returns that URL, and extra plus the
-// claim header. If the data must be sent in the body, e is unchanged and the URL is "".
+// byReference prepares e for a step that reads large data from a URL. It returns a copy of e with a dataref instead of data, the URL, and
+// the extra headers with wire.ClaimHeader added. If e's data is not in a file, or e has a dataref already, it returns e, "" and extra.
 func byReference(e *event.Event, extra []event.Attribute, base string) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
 	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set
@@ -42,9 +42,9 @@ func byReference(e *event.Event, extra []event.Attribute, base string) (*event.E
 	return referring, link, append(append([]event.Attribute(nil), extra...), claim)
 }
 
-// resolve handles a step that answers with a file in the claims folder. The reply's dataref URL works only in this pod, so resolve
-// replaces it with the file's data, and the chain takes over the file. Other datarefs, including one copied from the sent event, are left
-// alone. An error wraps ErrReply if the step is at fault, and ErrPayloadFull if not.
+// resolve handles a step that writes its answer to the claims folder and replies with the file's URL in dataref. That URL is useless
+// outside this pod, so resolve removes it and makes the file the reply's data. The chain then owns the file. A dataref that points
+// elsewhere, or that the event already had, is left alone. Errors wrap ErrReply if the step is at fault, and ErrPayloadFull otherwise.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
 	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // keep a dataref that the client set and the step only copied
@@ -149,8 +149,8 @@ func (s *spool) adopt(owner, name string) (*file, []byte, error) {
 	return f, nil, nil
 }
 
-// take validates a file that a step wrote as its answer. A small file's data is returned. A large file stays on disk, and counts against
-// the spool's limit.
+// take checks the type and size of a file that a step wrote as its answer. If the file is small, it returns the contents. Otherwise it
+// returns nil, and counts the file against the folder's size limit.
 func (s *spool) take(f *file) (data []byte, err error) {
 	info, err := s.root.Lstat(f.name)
 	if err != nil {

@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A step's large answer may be streamed to the next step while it arrives (egress.Stream). If it is too large for memory, no copy
-// is kept. When a later step fails and its input is needed after all, the chain restarts from the last event that it kept in
-// full:
+// A step's large answer may be streamed to the next step while it arrives (egress.Stream, ~~> below). If it is too large for memory, no
+// copy is kept. If the next step then fails, its input is gone. To recreate it, the chain restarts from the last event that it still has:
 //
 //	whole event --> step 1 ~~> step 2 ~~> step 3 fails
 //	     '--------> step 1 --> file --> step 2 --> file --> step 3     once more, keeping each event
@@ -54,8 +53,8 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.ctx, c.s.client, c.request(&l.early.relay, traced, call.extra), call.timeout)
 }
 
-// finish returns the result of c.relay.early, a call that was started while the previous step was still answering. If the next call has
-// started early too, it becomes c.relay.early.
+// finish waits for a call that is already running because the previous step's answer was streamed into it (c.relay.early). That call's
+// answer may in turn be streaming into the next step, whose call then becomes c.relay.early.
 func (c *chain) finish() egress.Result {
 	e := c.relay.early
 	res := e.stream.Finish(nil)
@@ -85,8 +84,8 @@ type marker struct {
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input, from.event, once the step has replied. A reply that streams straight into the next step cannot be read
-// again, so in that case the last complete input is kept for a restart.
+// leaveEvent frees a step's input, from.event, once the step has replied. But if the reply was streamed to the next step without keeping a
+// copy, a retry would have nothing to send. So the last complete input stays in c.marker, from where the chain can restart.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
@@ -109,8 +108,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again rewinds the chain to from, to retry a failed call without streaming. If that step's input was streamed and not kept, the chain
-// goes further back, to the last input that was kept.
+// again turns streaming off, and rewinds the chain to repeat the call that failed. If no copy of that call's input was kept, it rewinds
+// further, to the last step whose input is still available.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

@@ -12,9 +12,9 @@ const (
 	maxReport    = 8 << 10
 )
 
-// appendReport appends a report of the load of all steps. elapsed is the time that the current request's chain spent in the pod,
-// or 0 if there is none. That chain has released its slot, so it is not counted. Zero values are omitted. Busy steps come first,
-// because the report may be cut off at maxReport, and readers treat missing steps as idle.
+// appendReport appends the load report that is sent with an answer. elapsed is the time that the answered chain spent in the pod, or 0 if
+// no chain ran. That chain no longer counts as load. Zero values are omitted. The report is cut off at maxReport bytes, and readers assume
+// that missing steps are idle, so busy steps come first.
 //
 //	TEXT application_utilization:0.25,named_metrics.sidestep.elapsed:0.00031,
 //	named_metrics.sidestep.9101.limit:64,named_metrics.sidestep.9101.in_flight:16,...

@@ -128,7 +128,7 @@ const copyBuffer = 256 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copyBuffer]byte) }}
 
-// unwanted is a placeholder owner for answers that will be discarded. Store refuses to store them.
+// unwanted is passed as the owner of an answer that nobody needs. Store sees it, and refuses to write the answer to disk.
 const unwanted = "-"
 
 // Store implements event.PayloadStore. The file exists until release(in.Owner) is called. Data larger than Limit fails with

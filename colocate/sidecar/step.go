@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// step is a port that may be called. It takes a limited number of calls at a time; further calls
-// wait, first come first served.
+// step is one of the pod's steps, listening on a local port. Its concurrent calls are limited; further calls wait in arrival order.
 type step struct {
 	name      string // the step's name in reports
 	address   string

@@ -96,7 +96,7 @@ func (c *optionalTLS) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// readFrom is a connection whose bytes come from a reader.
+// readFrom is a net.Conn that reads from another reader. It lets the TLS server see the first byte, which we consumed to detect TLS.
 type readFrom struct {
 	net.Conn
 	in io.Reader

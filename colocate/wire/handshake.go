@@ -21,7 +21,7 @@ type Handshake struct {
 	Claims bool `json:"claims"`
 	// Chooses is true if the sidecar supports Slip.Choose.
 	Chooses bool `json:"chooses,omitempty"`
-	// Carries is true if the sidecar supports Limits.Carry.
+	// Carries is true if the sidecar can copy attributes from each step's input to its answer (Limits.Carry).
 	Carries bool `json:"carries,omitempty"`
 	// HTTPLinks is true if the sidecar supports Step.HTTPLink.
 	HTTPLinks bool `json:"httpLinks,omitempty"`

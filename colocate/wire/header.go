@@ -43,7 +43,7 @@ const (
 	MaxOutcomeBytes = 8 << 10
 	// MaxHandshakeBytes bounds a handshake's body.
 	MaxHandshakeBytes = 64 << 10
-	// MaxEntering limits, in bytes, the copy of the last step's input that a sidecar returns on request (see Slip.Entering).
+	// MaxEntering is the size limit, in bytes, for sending back the last step's input as a possible dead letter (Slip.Entering).
 	MaxEntering = 64 << 10
 	// MaxTimeout bounds every duration that is sent.
 	MaxTimeout = 7 * 24 * time.Hour

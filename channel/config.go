@@ -35,7 +35,8 @@ type Config struct {
 	Secrets Secrets
 	// RunHistory provides the run history database. If nil, no history is recorded.
 	RunHistory history.Source
-	// OwnerOf maps a channel to its flow for run history: pass sequence.OwnerOf. If nil, a flow is named after its first channel.
+	// OwnerOf returns the name and kind of the flow that a channel belongs to, for the run history. Set it to sequence.OwnerOf. If it is
+	// nil, a flow is named after its first channel.
 	OwnerOf func(channel string) (name, kind string)
 	// Tuning holds the settings that Dispatcher.Tune can change later.
 	Tuning Tuning
@@ -45,9 +46,9 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Observer, if not nil, is notified of the outcome of each event.
 	Observer Observer
-	// HeadStart reports whether delivery of an incoming event may begin while the event is still being written to the log
-	// ("namespace/name"). It is called for each event. It must return false if another process could read the event from the log, which
-	// would deliver it twice. If it is nil, events are always stored first.
+	// HeadStart is called for each incoming event, with the "namespace/name" of its log. If it returns true, delivery may begin while the
+	// event is still being written. It must return false if another process could read the event from that log, because both processes
+	// would deliver it. If HeadStart is nil, events are always stored first.
 	HeadStart func(log string) bool
 	// Tracer, if not nil, creates a span for each delivery attempt.
 	Tracer Tracer

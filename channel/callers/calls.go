@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// bytesPerCall limits the number of waiting requests to (memory budget / bytesPerCall), which is 4,096 by default. The bytes are not
-	// really taken from the budget, or waiting requests could leave no memory for processing their own events.
+	// bytesPerCall sets how many requests may wait for an answer: one per 64 KiB of the memory budget, or 4,096 by default. This memory is
+	// not actually reserved. If it were, waiting requests could leave none for processing their events.
 	bytesPerCall = 64 << 10
 
 	// A request's poll interval is a tenth of the time that it has waited so far. Polling thus adds at most 10% to the latency of
@@ -81,7 +81,7 @@ type Call struct {
 	noted   bool          // the event's acceptance is recorded in the Store
 }
 
-// Expect begins the Call of a request that is about to publish an event.
+// Expect registers an HTTP request that is about to publish an event and wants the flow's answer.
 func (s *Calls) Expect(caller flow.Caller) *Call {
 	c := s.Resume(caller)
 	c.noted = false
@@ -93,14 +93,14 @@ func (s *Calls) Expect(caller flow.Caller) *Call {
 	return c
 }
 
-// Resume begins the Call of a request that asks for the answer to an earlier event.
+// Resume registers an HTTP request that asks for the answer to an event that was published earlier.
 func (s *Calls) Resume(caller flow.Caller) *Call {
 	c := &Call{of: s, caller: caller, begun: time.Now(), handed: make(chan Answer, 1), stored: make(chan struct{}, 1), noted: true}
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Only so many requests may wait at once, and no namespace may use more than half of that capacity. So admit this request only if its
-	// namespace has fewer waiting requests than there is still room for.
+	// Limit the number of waiting requests, and keep one namespace from crowding out the others. A namespace may add a request only while
+	// it uses fewer slots than remain free, so it gets at most half of them.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)
@@ -193,8 +193,8 @@ func (c *Call) Await(ctx context.Context, deadline time.Time) (Answer, bool) {
 	return Answer{}, false
 }
 
-// pollIfElsewhere reads the Store, unless the event is being processed locally or too many reads are in flight. Errors are
-// ignored, because the next poll follows soon.
+// pollIfElsewhere checks whether another process has stored the answer. It skips the check if this process is handling the event itself, or
+// if the Store is busy with too many reads. Errors are ignored, because the next poll follows soon.
 func (c *Call) pollIfElsewhere(ctx context.Context) (Answer, bool) {
 	if c.tasks.Load() > 0 || len(c.handed) > 0 || len(c.of.reading) == maxConcurrentReads {
 		return Answer{}, false

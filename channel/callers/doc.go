@@ -7,9 +7,10 @@
 //	task in another one ------^
 //
 // The client's HTTP request waits while an engine task processes its event. If both are in the same process, the task hands the answer
-// over directly. The task writes the answer to the Store, before it acks the event, if the client may look for it there: the request
-// is in another process, the request has ended, or the client chose its own token for fetching the answer. A request polls the Store
-// only while no local task is working on its event.
+// over directly. Otherwise the request polls the Store.
+//
+// If no request is waiting in the task's process, the task writes the answer to the Store before it acks the event. It also does so if
+// the client supplied its own token, because that client can come back with the token and ask again.
 //
 // The package has no goroutines.
 package callers

@@ -27,13 +27,14 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// The original request may not have recorded yet that the event was accepted, so let this request do that too. Skip it for an old
-	// event. Its answer may have expired, and clients would be told to wait for an answer that never comes.
+	// The original request may not have stored its "event accepted" marker yet, so this request may store it too. But treat an old event as
+	// already marked: its answer may have expired, and a new marker would make clients wait for it in vain.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }
 
-// follow stores a redirect from the caller of a duplicate event to the answer of the original event's caller.
+// follow is called when client c has posted a duplicate event. In place of an answer for c, it stores a redirect to the answer of the
+// original event.
 func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	text, err := json.Marshal(&answerNote{Follows: first.ID})
 	if err != nil {
@@ -42,7 +43,8 @@ func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	return s.Codec.Claims.Room().PutLastingNote(ctx, c.Namespace, c.ID, text, acceptedTTL)
 }
 
-// answerNote reads the stored answer for c, following a redirect. It also returns the caller that owns the answer.
+// answerNote reads the stored answer for client c. If c posted a duplicate event, it returns the answer and the Caller of the original
+// event.
 func (s *Notes) answerNote(ctx context.Context, c flow.Caller) (note answerNote, _ flow.Caller, err error) {
 	for range 2 { // follow at most one redirect, as a redirect never points to another
 		var text []byte

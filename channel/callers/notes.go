@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// putTimeout is how long Put retries. Put is used when events are cancelled or dropped, and those operations report a failure.
+	// putTimeout is how long Put retries. Giving up is acceptable: Put is used by operations that cancel or drop events, and they return
+	// its error to their own caller.
 	putTimeout  = time.Minute
 	answerPause = 500 * time.Millisecond
 	// acceptedSuffix is the name suffix of the marker that records that a caller's event was accepted.
@@ -44,7 +45,7 @@ type answerNote struct {
 	Log     string      `json:"log,omitempty"`
 	Header  [][2][]byte `json:"header,omitempty"` // bytes, because values need not be valid UTF-8
 	Data    []byte      `json:"data,omitempty"`
-	// Follows, if set, redirects to the answer of the caller with this ID. See Call.Follow.
+	// Follows is set if the client posted a duplicate event. It is the caller ID under which the original event's answer is stored.
 	Follows string `json:"follows,omitempty"`
 }
 
@@ -132,8 +133,8 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	return nil
 }
 
-// answered deletes the "accepted" marker of an event that now has its answer. Errors are ignored, because a leftover marker does little
-// harm: a client that asks after the answer has expired is told "no answer yet".
+// answered deletes the "accepted" marker of an event that now has its answer. Errors are ignored. At worst the marker outlives the answer,
+// and a late client is told "no answer yet" instead of "no such event".
 func (s *Notes) answered(ctx context.Context, c flow.Caller) {
 	_ = s.Codec.Claims.Room().DeleteNote(ctx, c.Namespace, c.ID+acceptedSuffix)
 }

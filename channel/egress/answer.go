@@ -50,9 +50,10 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads the start of a response body that is not an event. It stops at the limit, because the body could be endless. It reports
-// whether it reached the end, which makes the connection reusable. A negative length means unknown. Pass filter=true if Knative's
-// broker-filter sent the response; the limit is then maxFilterError.
+// readStart reads only the start of a response body that is not an event, because the body could be endless. It reports whether it reached
+// the end, in which case the connection can be reused.
+//
+// A negative length means unknown. Set "filter" if the response comes from Knative's broker-filter service.
 func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		limit = maxFilterError

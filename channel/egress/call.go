@@ -36,15 +36,17 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane identifies who makes the call, such as a workflow task. A server's concurrency limit is divided among URL paths, so a task that
-	// calls many paths could crowd out other tasks. To prevent that, calls with the same Lane count as only a few paths. See paths.go.
+	// Lane identifies who makes the call, such as a workflow task. Normally each URL path gets its own share of a server's concurrency
+	// limit, so a task that calls /orders/1, /orders/2 and so on could crowd out other tasks. To prevent that, all calls with the same Lane
+	// get a limited number of shares between them.
 	Lane string
 	// A Call uses only these fields of Request: Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue.
 	Request
-	// MaxAnswer limits the response body, in bytes, both before and after decompression. Reserve, if set, reserves memory before a body
-	// over 64 KiB is read. It gets the body's length, or MaxAnswer if the length is unknown. It may block, which pauses the timeout.
+	// MaxAnswer limits the response body, in bytes, both before and after decompression.
 	MaxAnswer int
-	Reserve   func(bytes int) error
+	// Reserve, if set, is called to reserve memory before a body over 64 KiB is read. It gets the body's length, or MaxAnswer if the length
+	// is unknown. The call's timeout is paused while Reserve blocks.
+	Reserve func(bytes int) error
 	// TakeAnswer, if set, lets the caller read the response body itself, without a size limit. It returns true if it has done so, and
 	// Response.Body then stays empty. A negative length means unknown.
 	TakeAnswer func(status int, header map[string]string, body io.Reader, length int64) (taken bool, _ error)

@@ -58,9 +58,11 @@ type Request struct {
 	// Before is for servers, such as our sidecar, that put extra bytes ahead of the event in a 2xx body. If set, it gets the values of the
 	// headers listed in Fields, and returns the number of extra bytes. Those bytes end up in Result.Before.
 	Before func(fields []string) int
-	// Quiet is set for requests to our sidecar, which sends 1xx heartbeats. If it is positive, the attempt fails after this much silence.
-	// The sidecar reports overload itself, so the adaptive concurrency limit is skipped, and only MaxConnsPerHost applies. One request runs
-	// several steps, so it is not resent when a pooled connection breaks.
+	// Quiet, if positive, is how long the server may stay silent before the attempt fails. It is set for requests to our sidecar, which
+	// sends 1xx heartbeats while it works.
+	//
+	// Setting it has two more effects. MaxConnsPerHost replaces the adaptive concurrency limit, because the sidecar reports overload
+	// itself. And the request is not resent when a pooled connection breaks, because that could rerun several steps.
 	Quiet time.Duration
 }
 
@@ -110,7 +112,8 @@ type Result struct {
 	Moved time.Duration
 	// Err is nil for a 2xx response, unless its body is a malformed event. Every other outcome sets Err.
 	Err error
-	// Fields holds the values of the headers named in Request.Fields. Before holds the body's prefix; see Request.Before.
+	// Fields holds the values of the response headers named in Request.Fields. Before holds any extra bytes that the server put ahead of
+	// the event in the body; see Request.Before.
 	Fields []string
 	Before []byte
 }
@@ -186,9 +189,10 @@ type Config struct {
 	// Direct picks a server to receive an event, bypassing the load balancer at the URL's host. If Direct is nil or returns nil, the event
 	// goes to that host as usual. It is called only for plain http without a proxy, and must not block.
 	Direct func(host string, e *event.Event) Server
-	// Replicas returns a service's pods, so that the Client can call them directly. If it returns nil, requests go to the URL's host. It
-	// takes precedence over Direct, and also works for https and Calls. It is not used behind a proxy, and must not block. "limited" is
-	// true if the target sets MaxInFlightPerPod.
+	// Replicas returns a service's pods, so that the Client can call them directly, or nil if it does not know them. It must not block.
+	// "limited" is true if the target sets MaxInFlightPerPod.
+	//
+	// The Client tries Replicas before Direct, and also uses it for https and for workflow calls. Neither is used behind a proxy.
 	Replicas func(o Origin, limited bool) Replicas
 }
 

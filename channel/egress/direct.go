@@ -35,8 +35,8 @@ const (
 // sendFunc sends a request to one server. Each call gets the full timeout. The endpoint is valid only during the call.
 type sendFunc func(at *endpoint, headers []event.Attribute) Result
 
-// reach sends r straight to one of the target's pods. If none is reachable, it sends r to the host in the target's URL. With
-// MaxInFlightPerPod it returns ErrNoPod instead, because that host might route to a pod that is full.
+// reach sends r straight to one of the target's pods. If no pod is reachable, it falls back to the host in the target's URL. A target with
+// MaxInFlightPerPod has no such fallback, because the load balancer might pick a pod that is already at its limit.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
 	var cutOff error // the error from a server that may have seen the request before it went away
 	defer func() { res.Resent = res.Resent || cutOff != nil }()
@@ -126,7 +126,8 @@ func (r *Request) healthOf(res *Result) Health {
 	return Failing
 }
 
-// poolOf returns the connection pool for events or Calls to host:port, or nil if the Client is closed.
+// poolOf returns the connection pool for host:port, or nil if the Client is closed. Set "calls" to get the separate pool for workflow
+// calls.
 func (c *Client) poolOf(addr string, calls bool) *pool {
 	key, limitKey := addr, ""
 	if calls {

@@ -10,8 +10,9 @@ import (
 	"syscall"
 )
 
-// A workflow's HTTP calls are restricted to fewer addresses than event deliveries, because they can send any request and read the
-// response. The check runs when dialing, after DNS resolution. So calls must not reuse connections that were opened for events.
+// A workflow can send any HTTP request and read the response, so it is barred from some addresses that event deliveries may use. We check
+// the address when dialing, after DNS resolution. Reusing an event delivery's connection would bypass that check, so workflow calls have
+// their own connections.
 
 // ErrForbidden is wrapped in Result.Err if a Call's address is not allowed. Nothing was sent, and a retry is pointless.
 var ErrForbidden = errors.New("the address is forbidden")

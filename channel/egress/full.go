@@ -79,8 +79,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// Forbid automatic resends. net/http may silently resend a request when a reused connection breaks, so the transport chosen above
-		// also never reuses connections.
+		// The event must be sent at most once, so do not let net/http resend it. For the same reason, the transport chosen above never
+		// reuses a connection: net/http may silently resend when a reused one breaks.
 		limit = 1
 	case r.Quiet <= 0:
 		// net/http resends a POST after a pooled connection breaks (see errStale) only if this header is present. A nil value turns that
@@ -169,9 +169,11 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered adds httptrace hooks to ctx that limit how often net/http resends a request by itself. They count the sends, and cancel
-// the request with end() before it exceeds the limit. They also record when the upload begins and ends. "kept" is true while a reused
-// connection has not returned a byte, so a failure may just mean that the connection was stale.
+// whileUnanswered adds httptrace hooks to ctx that follow a request until its response begins. net/http may resend a request by itself, so
+// the hooks count the sends, and call end() to prevent more than "limit". They also time the upload.
+//
+// They set "kept" while the request waits for its first byte on a reused connection. A failure at that point may only mean that the server
+// had closed the idle connection.
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {

@@ -7,8 +7,8 @@ import (
 )
 
 // The URL paths of a host share one concurrency limit, and each request in flight takes one slot of it. A hanging path must not starve the
-// others. So a path gets no more slots once it has three times as many as are free, such as 75 out of 100. A freed slot goes to the waiting
-// path that has the fewest. If only one path is in use, it may take all slots.
+// others, so a path may take at most three quarters of the slots that the other paths leave. A freed slot goes to the waiting path with the
+// fewest requests in flight. If only one path is in use, it may take all slots.
 
 // lane tracks the attempts to one URL path of a host and port. It is guarded by the limiter's mutex.
 type lane struct {
@@ -42,8 +42,10 @@ const (
 	ownFailures = 3
 )
 
-// begin tries to take a concurrency slot for a request to a URL path. Hanging requests to other paths may occupy all slots, and the limit
-// is only an estimate. So a path with nothing in flight may exceed the limit by one request. Only a few paths may do so at once.
+// begin tries to take a concurrency slot for a request to a URL path.
+//
+// Hanging requests to other paths must not lock this path out. So if it has nothing in flight, it may send one request even when all slots
+// are taken. Only a few paths may do that at once. The excess is tolerable, because the limit only estimates the server's capacity.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -69,7 +71,7 @@ func (g *limiter) end(l *lane) {
 	}
 }
 
-// endBeyond stops counting a URL path among the few that may exceed the server's limit (see begin), so that another path can.
+// endBeyond takes back a URL path's permission to exceed the server's concurrency limit. Only a few paths may have it at a time.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false
@@ -127,8 +129,11 @@ func (g *limiter) leave(l *lane, at *list.Element) {
 	}
 }
 
-// lowerFor reduces concurrency after a request to a URL path has failed. The server's other paths may be healthy, so normally only this
-// path's limit drops. The whole server's limit can drop if no other path is in use, or if this path is down to one request.
+// lowerFor reduces concurrency after a request to a URL path has failed. Normally it lowers only that path's limit, because the server's
+// other paths may be healthy.
+//
+// If no other path is in use, it lowers the whole server's limit. It may also do so if other paths fail too, and this path cannot go any
+// lower because it is down to one request.
 func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	l.failures = min(l.failures+1, ownFailures+1)
 	othersFail := g.failed != l

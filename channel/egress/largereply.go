@@ -59,7 +59,8 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
-	// Waiting for the next step to read uses up the timeout of the step that is replying. Spend at most a quarter of it that way.
+	// While we wait for the next step to read, the timeout of the replying step keeps running. So wait for at most a quarter of that
+	// timeout.
 	filled, err := s.fill(make([]byte, window), in.Rest, times.timeout/4)
 	if err != nil {
 		return replyBody{}, err

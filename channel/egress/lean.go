@@ -36,7 +36,8 @@ func (x *exchange) runOrRepeat() error {
 	err := x.run(x.request.Once)
 	if x.resent = errors.Is(err, errStale); x.resent {
 		if err = x.run(true); errors.Is(err, ErrDial) {
-			// Use %v to hide ErrDial, which would claim that nothing was sent. The first connection may have delivered the event.
+			// The resend could not connect, but the first send may have delivered the event. Callers take ErrDial to mean that nothing was
+			// sent, so use %v to hide it from errors.Is.
 			err = fmt.Errorf("%w, then: %v", errStale, err)
 		}
 	}
@@ -65,10 +66,11 @@ type exchange struct {
 	resent   bool
 }
 
-// errStale means that a pooled connection turned out to be closed before any response byte arrived. A server may close an idle
-// connection at any moment, even as we write to it (RFC 9112, 9.3.1). The event is not at fault, so it is resent on a new
-// connection within the same attempt. The server may then see it twice, which at-least-once delivery allows. Requests with Once
-// or Quiet must not be resent, and never get this error.
+// errStale means that a pooled connection was closed before any response arrived. That is normal: a server may close an idle connection
+// even as we write to it (RFC 9112, 9.3.1). We then resend the event on a new connection, without using up a retry. The server may see the
+// event twice.
+//
+// Requests that must not be resent (Request.Once, Request.Quiet) never get this error.
 var errStale = errors.New("kept connection was closed")
 
 func (x *exchange) run(fresh bool) (err error) {
@@ -86,8 +88,9 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
-// connect returns a connection for the request. With MaxInFlightPerPod, it skips pooled connections that the pod has closed. If the pod has
-// exited, the request then fails while dialing instead of while sending, and so does not use up a retry.
+// connect returns a connection for the request. For a target with MaxInFlightPerPod, it first checks that a pooled connection is still
+// open, because the pod may have exited. A failed send could use up one of the event's retries. A failed dial does not, since we know that
+// nothing was sent.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
 		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
@@ -124,8 +127,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The OS reports a reset only once, and our write got it, so the read would see a clean EOF. A truncated response could then look
-		// complete. Replay the reset at the end of the read.
+		// The server reset the connection during our write. The OS reports a reset only once, so reading would now end in a normal EOF, and
+		// a truncated response could look complete. Make the reader end with the reset error.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)
@@ -229,7 +232,7 @@ func (x *exchange) listen(cn *conn) error {
 	return cn.SetReadDeadline(x.clock.deadline())
 }
 
-// takeBefore reads a response body in two parts: the prefix that Request.Before announces, and then the event.
+// takeBefore reads a response body that has extra bytes ahead of the event, as our sidecar sends it. See Request.Before.
 func (x *exchange) takeBefore(body io.Reader, length int64) (complete bool, err error) {
 	if x.before, err = readBefore(x.request, x.fields, body); err != nil {
 		return false, err

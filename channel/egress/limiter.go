@@ -176,7 +176,8 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		// A server that hangs up on our only request is probably not overloaded. The event itself may be the cause.
 		busy = g.answersOthers(now) && (o != hungUp || g.active > 1)
 	case late:
-		// The request timed out. Assume overload only if the previous response was slow too. Otherwise the event is the likely cause.
+		// The request timed out. If the previous response also took over a quarter of this time, the server is probably overloaded. If that
+		// response was fast, this particular event is the likely cause, so keep the limit.
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}

@@ -52,7 +52,8 @@ func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)
 }
 
-// newOutgoing returns the request body for an event. "data" is the part that is in memory, as the function message returned it.
+// newOutgoing returns the request body for an event. If the event's data is in memory, pass the encoded body as "data". Otherwise the body
+// is streamed from e.Payload.
 func newOutgoing(data []byte, e *event.Event, f Format) *outgoing {
 	o := &outgoing{data: data, length: int64(len(data)), structured: structured(e, f)}
 	if e.Payload == nil {
@@ -178,7 +179,7 @@ type sendingChunks struct {
 	chunks event.Chunked
 }
 
-// coming reports whether the previous step is still writing the data.
+// coming reports whether this request body is the previous step's response, which we forward while it is still arriving.
 func (s *sendingChunks) coming() bool {
 	_, is := s.chunks.(*bufferReader)
 	return is

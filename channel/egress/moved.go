@@ -9,7 +9,8 @@ import (
 // perByte is the longest that we expect the transfer of one byte to take (about 16 MB/s). Time beyond that is blamed on the step.
 const perByte = 60 * time.Nanosecond
 
-// moving estimates how much of the given duration was spent transferring n bytes.
+// moving estimates the pure transfer time within an upload or download of n bytes. The measured duration may include waiting for the step,
+// so it is capped at what a slow network would need.
 func moving(took time.Duration, n int64) time.Duration {
 	return max(0, min(took, time.Duration(n)*perByte))
 }

@@ -11,15 +11,16 @@ import (
 // task that calls /orders/1, /orders/2 and so on would get a new lane for every call. So each task gets a limited number of lanes. Its
 // remaining paths all use one shared lane.
 const (
-	// A task has lanes for at most movingPaths URL paths that respond, and for at most maxPaths including those that hang.
+	// These limit how many URL paths of one workflow task are tracked separately. movingPaths does not count paths that hang; maxPaths
+	// does.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is acquire for a workflow task, which may call many URL paths. It first picks the lane that tracks this path, and returns it.
-// Event deliveries pass an empty path, and always use the given lane.
+// acquireAt waits for a concurrency slot, and returns the lane (the per-path request counter) that the slot is charged to. A workflow task
+// may call many URL paths, so it passes the path and gets a lane for it. Event deliveries pass "", and use the lane that they supply.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -32,8 +33,9 @@ func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free
 	return l, waited, err
 }
 
-// lend returns the lane for one URL path of a workflow task, given the path's hash. The receiver is the task's shared lane, which is
-// returned if the path cannot have its own. The caller must hold limiter.mu.
+// lend returns the lane that counts a workflow task's requests to one URL path, given the path's hash. A task has a limited number of
+// lanes, so lend may reassign an idle one. If none is available, it returns l, which all of the task's remaining paths share. The caller
+// must hold limiter.mu.
 func (l *lane) lend(path uint64) *lane {
 	idle, moving := -1, 0
 	for i, p := range l.paths {
@@ -41,8 +43,8 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		// Do not take a lane away from a path that is busy or has failed recently. We would forget that path's concurrency limit, and
-		// overload the server again.
+		// This entry's path is busy or has failed recently, so do not reuse the entry for the new path. That would erase the concurrency
+		// limit that we have learned, and we would overload the server again.
 		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth:
 			moving++
 		case idle < 0:
@@ -50,7 +52,8 @@ func (l *lane) lend(path uint64) *lane {
 		}
 	}
 	switch {
-	// The task already has more paths than lanes. Use the shared lane, because one common limit adapts best to the server's capacity.
+	// The task calls too many paths to track separately, and the excess is already being counted together in l. Count this path there too,
+	// because one common limit adapts best to the server's capacity.
 	case l.isBusy() && !l.stalled:
 		return l
 	case moving >= movingPaths, idle < 0 && len(l.paths) == maxPaths:

@@ -60,13 +60,13 @@ type Target struct {
 	Host string
 	// CACerts holds optional PEM certificates to trust in addition to the system roots.
 	CACerts string
-	// Audience and Identity are passed to Config.Token: the token's audience, and the identity that
-	// it proves. "" for a request without a token.
+	// Audience and Identity select the request's bearer token: whom it is for, and whom it authenticates. If either is "", no token is
+	// sent. See Config.Token.
 	Audience, Identity string
 	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
-	// HTTPLink makes the download URL of a payload (see Reference) an http URL. Without it, a step that is called by the sidecar in its own
-	// pod gets a file URL.
+	// HTTPLink is for a step that receives a download URL in place of large data (see Reference). Our sidecar normally gives the steps in
+	// its pod a file:// URL. With HTTPLink, the step always gets an HTTP URL.
 	HTTPLink bool `json:",omitempty"`
 	// Early says whether this step may start receiving a large event while the previous step is still writing it.
 	Early Early `json:",omitempty"`
@@ -83,9 +83,9 @@ type Target struct {
 	LimitKey string `json:",omitempty"`
 	// PerKey sets separate limits for each value of an event attribute, such as a customer ID. Request.Ticket enforces them.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink is for targets, such as a JobSink, that ignore an event whose id they have already seen. It gives the event a different id
-	// for each callback URL. A plain retry is still ignored. But an event that is resent after its callback failed has a new URL, and is
-	// accepted.
+	// IDPerLink appends part of the callback URL's key to the event's id. It is for targets, such as a JobSink, that ignore an id they have
+	// already seen. When a job has failed, we resend the event with a new callback URL, and the new id makes the target run it again. An
+	// ordinary retry keeps its URL and id, so it starts no second job.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`

@@ -166,8 +166,8 @@ func (p *pool) close() {
 	}
 }
 
-// aborts closes the connections of requests whose context has ended. The engine uses one long-lived context per subscription, so
-// aborts calls context.AfterFunc once per context. Each request then costs only a list insertion.
+// aborts closes the connections of requests whose context has ended. Calling context.AfterFunc for each request would be costly. Since a
+// subscription's requests share one long-lived context, aborts calls it once per context, and keeps a list of the connections to close.
 type aborts struct {
 	mu     sync.RWMutex
 	groups map[<-chan struct{}]*abortGroup // keyed by the context's Done channel

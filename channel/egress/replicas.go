@@ -63,8 +63,8 @@ const (
 	Unreachable
 )
 
-// ErrNoPod means that no pod was available for a target with MaxInFlightPerPod. Nothing was sent, so errors.Is also matches it with
-// ErrNoPlace and ErrDial.
+// ErrNoPod means that no pod was available for a target with MaxInFlightPerPod. It also matches ErrNoPlace and ErrDial in errors.Is,
+// because callers check for those to learn that nothing was sent.
 var ErrNoPod error = noPodError{}
 
 type noPodError struct{}
@@ -92,8 +92,8 @@ func (c *Client) routeTo(e *endpoint, limit int) (w route) {
 	return w
 }
 
-// SetLimits applies a target's changed concurrency limits at once, even to requests that are already queued. After the first call for a
-// service, the caller must report every later change of that service's limits too.
+// SetLimits applies a target's changed concurrency limits at once, even to requests that are already queued. From then on, the per-pod
+// limit set here overrides the one in each request. So call SetLimits again whenever the service's limits change.
 func (c *Client) SetLimits(t *Target) {
 	e, err := c.endpoint(t)
 	if err != nil {
@@ -102,7 +102,7 @@ func (c *Client) SetLimits(t *Target) {
 	if w := c.routeTo(e, t.MaxInFlightPerPod); w.replicas != nil {
 		w.replicas.SetLimit(cmp.Or(t.MaxInFlightPerPod, math.MaxInt))
 	}
-	// Update MaxInFlight only if an earlier request has set one. Otherwise the limiter keeps its default until Send sets it.
+	// Change or remove a MaxInFlight that is already in force. If there is none yet, the next Send applies the new one.
 	if l := e.pool.limiter; l.asked.Load() != int64(c.MaxConnsPerHost) {
 		l.limitTo(cmp.Or(t.MaxInFlight, c.MaxConnsPerHost))
 	}
@@ -119,6 +119,6 @@ func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 		w.key = r.Event.Get("partitionkey")
 		return w
 	}
-	// A pod that we pick may just have exited, and an at-most-once request could not try another. So leave those to the gateway.
+	// Do not use Config.Direct for an at-most-once request. The pod that it picks may just have exited, and we could not then try another.
 	return route{direct: c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once}
 }

@@ -59,8 +59,8 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if len(res.Body) == 0 {
 		res.Body = res.why(timeout)
 	} else if !e.filter {
-		// Hide the secrets of the URL path, which error pages often echo. Responses of the Knative broker filter are exempt:
-		// its path has no secrets, and its JSON must stay parsable.
+		// Error pages often echo the URL path, so mask any secrets from that path. We skip this for Knative's broker-filter service: its
+		// paths have no secrets, and masking could break its JSON response, which we parse later.
 		tokens := address.TokensOf(r.Target.URL)
 		if res.Body = tokens.Hide(res.Body); res.Refusal != nil {
 			res.Refusal.Body = tokens.Hide(res.Refusal.Body)

@@ -91,7 +91,7 @@ func isFilter(u *url.URL) bool {
 	return len(labels) > 2 && labels[0] == "broker-filter" && labels[2] == "svc"
 }
 
-// shorten truncates a filterError body to MaxErrorBody while keeping it valid JSON.
+// shorten cuts an error response from Knative's broker-filter service down to MaxErrorBody bytes, and keeps its JSON valid.
 func shorten(body []byte) []byte {
 	var e filterError
 	if len(body) <= MaxErrorBody || json.Unmarshal(body, &e) != nil {
@@ -107,8 +107,8 @@ func shorten(body []byte) []byte {
 	return nil
 }
 
-// unwrap returns the destination that failed, and its answer. If dest is a broker's filter, it
-// returns the subscriber behind the filter and that subscriber's answer.
+// unwrap returns the URL and response body to report for a failed delivery. Knative's broker-filter service only relays a subscriber's
+// failure. So if dest is that service, unwrap extracts the subscriber's URL and response from the body.
 func unwrap(dest string, body []byte) (string, []byte) {
 	u, err := url.Parse(dest)
 	if err != nil || !isFilter(u) {

@@ -10,9 +10,9 @@ import (
 // slots as free. A small, overloaded server can look stalled too, so detection pauses after a refused or slow connect.
 const (
 	stallTick = 100 * time.Millisecond
-	// These bound how long a URL path may be silent before it counts as stalled (see stallTimeout). minStall is the minimum. firstStall is
-	// the maximum while the waiting path's response time is still unknown.
-	minStall   = 200 * time.Millisecond
+	// minStall is the shortest time without a response after which a URL path can count as hanging.
+	minStall = 200 * time.Millisecond
+	// firstStall caps that time if the queued requests are for a new path, so that we have no response time to compare with.
 	firstStall = time.Second
 )
 
@@ -24,7 +24,8 @@ func (g *limiter) free(l *lane) int {
 	return min(int(g.limit)+g.stalled, g.maxActive) - g.active
 }
 
-// stallTimeout returns how long other URL paths may stay silent, while this path waits, before they count as hanging.
+// stallTimeout is called for a URL path whose requests are queued, say /b. It returns how long the paths that occupy the slots may go
+// without a response before they count as hanging. That is normally four times the response time of /b.
 func (g *limiter) stallTimeout(l *lane) time.Duration {
 	switch {
 	case l.took > 0:

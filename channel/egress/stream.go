@@ -33,8 +33,9 @@ type Relay interface {
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer protects a step that times out because the previous step streams its data too slowly. If a streamed request fails after this
-// long with its body still incomplete, it is resent without using up a retry (Result.Again).
+// When we stream one step's answer to the next, a slow first step can make the second time out through no fault of its own. We assume that
+// this happened if the request fails after more than slowAnswer, with its body still incomplete. It is then resent without using up a
+// retry.
 const slowAnswer = time.Second
 
 // Stream pipes one step's answer to the next step while it is still arriving. After calling Forward, wait for the Send to the first step
@@ -58,8 +59,8 @@ func newStream(size int64) *Stream {
 	return s
 }
 
-// Forward starts sending the answer to the next step, in a new goroutine. r.Event is the event passed to Relay.Offer, or a copy
-// with other attributes. The timeout starts when Finish is called.
+// Forward starts sending the answer to the next step, in a new goroutine. Set r.Event to the event that Relay.Offer received, or to a copy
+// of it with changed attributes. The timeout does not start until Finish is called.
 func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout time.Duration) {
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	s.done, s.finished = make(chan struct{}), make(chan struct{})
@@ -116,8 +117,8 @@ func (s *Stream) await() Result {
 	return s.result
 }
 
-// Rest returns the stored end of a streamed answer, or nil. The end is stored if the next step began to read, but then fell behind. The
-// caller must delete it after Finish or Abort.
+// Rest returns a temporary payload that the caller must delete after Finish or Abort, or nil. There is one if the next step fell behind
+// partway through the stream, so that we had to store the unread data.
 func (s *Stream) Rest() event.Payload {
 	if !s.isPassed() {
 		return nil

@@ -17,13 +17,15 @@ const (
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamTimeout is the time budget for waiting on the next step while the buffer is full. Waiting uses the budget up, and each byte
-	// transferred refills it by perByte. So only a slow or stuck step exhausts it.
+	// streamTimeout is how long we wait for the next step to read from a full buffer before we give up and store the data. Successive waits
+	// add up, but each byte transferred earns a little time back (perByte). So a step that keeps reading quickly never reaches the timeout.
 	streamTimeout = 250 * time.Millisecond
 )
 
-// buffer is a Stream's ring buffer. One writer fills it with a step's answer, and one reader sends it to the next step. If that step never
-// reads, we must be able to store the whole answer. So nothing is overwritten until the reader has consumed one full buffer.
+// buffer is a Stream's ring buffer. One writer fills it with a step's answer, and one reader sends it to the next step.
+//
+// The next step may never start reading. We then have to store the whole answer, which requires its first bytes. So the writer does not
+// wrap around until one full buffer has been sent, which proves that the step is reading.
 type buffer struct {
 	size int64
 	data []byte
@@ -34,7 +36,7 @@ type buffer struct {
 	taken    int64 // bytes that the reader is done with
 	passed   bool  // the beginning of the data has been discarded
 	released bool  // the reader may read the last byte
-	// stored holds the data from offset storedFrom on. It is set only if the reader fell behind.
+	// If the next step reads too slowly, the data from offset storedFrom on is written to storage, and the reader continues from "stored".
 	stored     event.Payload
 	storedFrom int64
 	reader     *bufferReader // the current reader; replaced when the request is resent after a stale connection
@@ -54,8 +56,8 @@ func (b *buffer) wake() { b.update(func() {}) }
 
 func (b *buffer) release() { b.update(func() { b.released = true }) }
 
-// readerEnded tells the writer that the request to the next step is over. It reports whether Stream.Finish had already allowed the last
-// byte to be sent. If not, the step cannot have received the whole event.
+// readerEnded records that the request to the next step is over, and wakes the writer. We withhold the body's last byte until Stream.Finish
+// is called. The result is false if that byte was still withheld, so the step cannot have received the whole event.
 func (b *buffer) readerEnded(failed bool) (released bool) {
 	b.update(func() { b.ended, b.failed, released = true, failed, b.released })
 	return released
@@ -124,8 +126,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer can be discarded. That is so once the request to the next step has succeeded. It is also
-// so if that request has failed and the answer's start is already overwritten, because the rest is useless for a retry.
+// unwanted reports whether the rest of the incoming answer can be discarded, because the request to the next step is over. If that request
+// failed, we still want the data for a retry, but only if its beginning has not been overwritten.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -150,7 +152,7 @@ func (b *buffer) unread(rest io.Reader) event.Incoming {
 	return event.Incoming{Head: head, Rest: io.MultiReader(bytes.NewReader(wrapped), rest), Length: b.size - b.storedFrom}
 }
 
-// continueIn tells the reader where the data from b.unread was stored, so that it can read on from there.
+// continueIn makes the reader take the remaining data from p. The data was stored there because the next step read too slowly.
 func (b *buffer) continueIn(p event.Payload) { b.update(func() { b.stored = p }) }
 
 // errPassed is returned on an attempt to read data that was streamed to a step and then discarded.
@@ -266,8 +268,8 @@ func (p passed) Size() int64 { return int64(p) }
 
 func (passed) Open(context.Context) (io.ReadCloser, error) { return nil, errPassed }
 
-// Passed reports whether e's data was streamed to the next step and discarded. To get the data again, the caller must rerun the
-// step that produced it, without a Relay. e may be nil.
+// Passed reports whether e's data was streamed to the next step and discarded. To get the data again, rerun the step that produced it with
+// streaming off (a nil Request.Relay). e may be nil.
 func Passed(e *event.Event) bool {
 	if e == nil {
 		return false

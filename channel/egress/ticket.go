@@ -10,8 +10,8 @@ import (
 
 // Ticket is a permit for one request under a per-key limit. The implementation enforces the limit; the Client only calls Await.
 type Ticket interface {
-	// Await waits until the request is within its key's limit, or returns ErrNoPlace if that would take long. Then it calls acquire, which
-	// waits for the server's limit. The argument alone is true if no other request with this key is in flight.
+	// Await waits until the per-key limit, such as a limit per customer, admits the request. It returns ErrNoPlace if that would take long.
+	// Once admitted, it calls acquire() to wait for the server's own limit, passing true if no other request with this key is in flight.
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
@@ -37,8 +37,8 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 // acquire waits until r may be sent, and reserves a concurrency slot for it. Only a workflow's HTTP calls set path, the URL's path. Only
 // event deliveries set rate, the target's rate limit.
 func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
-	// Two kinds of server do not need our adaptive concurrency limit: those that report overload themselves (Request.Quiet), and those that
-	// have a limit per pod but no overall limit.
+	// Skip the adaptive concurrency limit if something else protects the server. Our sidecar (r.Quiet > 0) reports overload itself. A
+	// per-pod limit is enough too, unless the user has also set an overall limit.
 	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, w, path, rate, free)

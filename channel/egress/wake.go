@@ -17,8 +17,10 @@ const NoWake = "false"
 
 // Waker is an optional extension of Sender that starts a server which has scaled to zero.
 type Waker interface {
-	// Wake sends a request without data or credentials, exempt from all limits. It is a GET of the path Target.Wake, or by default a probe
-	// that Knative Serving answers itself. If no Activator is given, it goes to the host in the target's URL.
+	// Wake makes a server start by sending it a request without data or credentials. No rate or concurrency limit applies. The request is a
+	// GET of the path Target.Wake or, by default, a probe that Knative Serving answers itself.
+	//
+	// Set "via" to send it straight to Knative's activator rather than to the host in the target's URL.
 	Wake(ctx context.Context, t *Target, via Activator) error
 }
 

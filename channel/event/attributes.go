@@ -236,8 +236,8 @@ func timestamp(t string) (string, bool) {
 	return t, err == nil
 }
 
-// checkHeader returns an error if e's HTTP headers would exceed MaxHeader. It ignores the knativeerror attributes, so that an
-// accepted event is not rejected once it has become a dead letter.
+// checkHeader returns an error if e's HTTP headers would exceed MaxHeader. The knativeerror attributes of a dead letter do not count.
+// Otherwise adding them could push an event that we have already accepted over the limit.
 func (e *Event) checkHeader() error {
 	const grown = 3 // escaping makes a value at most three times as long
 	n := len(e.ID) + len(e.Source) + len(e.Type) + len(e.DataContentType)

@@ -23,8 +23,8 @@ func (e *Event) WithContext(context any) *Event {
 // SetContext is like WithContext, but modifies e. Use it only while the event is being decoded.
 func (e *Event) SetContext(context any) { e.uncommon().context = context }
 
-// TakeContextOf gives e the other event's Context, but only if that needs no allocation. It is an optimization: a later
-// e.WithContextOf(other) then need not copy e. It modifies e, so e must not be shared yet.
+// TakeContextOf saves a later e.WithContextOf(other) from copying e, by setting e's Context in place now. It does nothing if that would
+// allocate. e must not be shared yet.
 func (e *Event) TakeContextOf(other *Event) {
 	if e.rare == nil && other.ContentEncoding() == "" && other.literals() == "" {
 		e.rare = other.rare

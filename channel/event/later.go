@@ -34,8 +34,10 @@ func (e *Event) DeliverAt() time.Time {
 	return time.Time{}
 }
 
-// schedule validates the attributes that delay an event, and converts deliverafter (a duration from now) to deliverat (a time). An event
-// may have both only if deliverat is in the past. That happens when a step copies its input's attributes and asks for a new delay.
+// schedule validates the attributes that delay an event, and converts deliverafter (a duration from now) to deliverat (a time).
+//
+// Setting both is normally an error. But a step may copy an old deliverat from its input, and add deliverafter to ask for a new delay. So a
+// deliverat in the past is simply replaced.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
 	if at < 0 && after < 0 {

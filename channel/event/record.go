@@ -36,9 +36,11 @@ func RecordSize(e *Event) int {
 	return n
 }
 
-// FromRecord decodes a stored record. It is lenient, because other programs may also write to the log. Header names may be in any
-// case, and datacontenttype may be an attribute, as the CloudEvents SDK writes it on NATS. Structured mode is accepted, even
-// without any header (the NATS binding before 1.0.3). The Event shares r's strings and data. It returns the same errors as FromHTTP.
+// FromRecord decodes a stored record. The Event shares r's strings and data. The errors are those of FromHTTP.
+//
+// Other programs may also write to the log, so it accepts their formats too. Header names may be in any case. The content type may be in a
+// datacontenttype attribute, where the CloudEvents SDK puts it on NATS. The record may be in structured mode, even with no headers at all
+// (the NATS binding before 1.0.3).
 func FromRecord(r *backend.Record) (*Event, error) {
 	e := &Event{Attributes: make([]Attribute, 0, max(4, len(r.Header)-5))}
 	for i := range r.Header {

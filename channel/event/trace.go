@@ -98,8 +98,8 @@ func (e *Event) WithTrace(t Trace) *Event {
 	return &c
 }
 
-// dropLostState removes tracestate from e if traceparent is missing or malformed, because the state does not apply to the new
-// trace that then starts. e must not be shared yet.
+// dropLostState removes e's tracestate header if e has no valid traceparent. Such an event starts a new trace, and the state belongs to the
+// old one. e must not be shared yet.
 func (e *Event) dropLostState() {
 	state, parent := false, ""
 	for i := range e.Transport {

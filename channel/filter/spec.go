@@ -17,8 +17,8 @@ type Spec struct {
 	Exact  map[string]string `json:"exact,omitempty"`
 	Prefix map[string]string `json:"prefix,omitempty"`
 	Suffix map[string]string `json:"suffix,omitempty"`
-	// Patterns also tries each value in Exact as an anchored regular expression, as workflow filters do. A value like "com.example.order",
-	// with no special characters but dots, stays literal.
+	// Patterns lets the values in Exact be regular expressions, as workflow filters require. An attribute passes if it equals the value or
+	// fully matches it. Dots alone do not make a value a regular expression, so "com.example.order" stays literal.
 	Patterns bool `json:"patterns,omitempty"`
 	// All, Any and Not combine nested filters with AND, OR and NOT.
 	All []Spec `json:"all,omitempty"`

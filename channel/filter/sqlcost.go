@@ -21,8 +21,8 @@ const (
 	maxNesting = 256
 	// maxStrays limits the number of unrecognized characters. The library skips them, but prints a line for each.
 	maxStrays = 64
-	// maxWork limits the bytes that evaluating an expression may copy and compare. The check at compile time assumes attributes of
-	// usualLength bytes.
+	// maxWork limits the bytes that evaluating an expression may copy and compare. That amount depends on the event. An expression fails to
+	// compile if it could exceed maxWork on an event whose attributes are usualLength bytes long.
 	maxWork     = 64 << 20
 	usualLength = 256
 )

@@ -43,7 +43,7 @@ func Disclose(r *backend.Record) (entered, answer backend.Record, ok bool) {
 	return entered, answer, true
 }
 
-// Answered reports whether a record encloses an answer.
+// Answered reports whether a record holds a step's answer in addition to the step's input event.
 func Answered(r *backend.Record) bool { return HeaderValue(r, answerBytes) != "" }
 
 // HeaderValue returns the value of an internal header, "" if there is none.

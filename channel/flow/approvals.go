@@ -4,11 +4,12 @@ package flow
 // event directly to c would bypass that step.
 func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 
-// HasApproval reports whether any of the Broker's Triggers may wait for a callback, such as a person's approval. The "answer" attribute
-// then carries the decision, so a sender who set it could fake an approval.
+// HasApproval reports whether any of the Broker's Triggers may wait for a callback, such as a person's approval. The decision travels in
+// the event's "answer" attribute. Such a Broker strips that attribute from incoming events, so that a sender cannot fake an approval.
 func (b *Broker) HasApproval() bool { return b.hasApproval }
 
-// IsApproval reports whether s, or a step in a flow that s calls, answers by callback. Such a step may set the "answer" attribute.
+// IsApproval reports whether s, or a step in a flow that s calls, answers by callback. Such a step is trusted to put a decision, such as a
+// person's approval, in the event's "answer" attribute.
 func (v *View) IsApproval(s *Step) bool {
 	return v.reaches(s, nil, func(s *Step) bool { return s.AnswersWithin > 0 })
 }
@@ -31,8 +32,8 @@ func (v *View) findApprovals() {
 	}
 }
 
-// nextInFlow returns the step in the same Sequence or branch that receives the answers of s, or nil. This includes a step that
-// receives them over HTTP because of an EventPolicy with filters.
+// nextInFlow returns the step in the same Sequence or branch that receives the answers of s, or nil. It also finds that step when the
+// answers take a detour over HTTP, which they do when an EventPolicy's filters must be checked.
 func (v *View) nextInFlow(s *Step) *Step {
 	if s.RepliesOverHTTP() {
 		return s.Successor()

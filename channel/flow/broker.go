@@ -48,8 +48,8 @@ func (v *View) addBrokers() {
 	}
 }
 
-// addFollowers finds the Triggers to which a sidecar can route events by itself. A Trigger qualifies only if no other Trigger can
-// match the same events, because the sidecar does not know the other Triggers' filters.
+// addFollowers finds the Triggers whose subscribers our sidecar may call directly with a step's answer, bypassing the Broker. A Trigger
+// qualifies only if no other Trigger can match the same events. The sidecar does not know the other Triggers, so they would miss the event.
 func (b *Broker) addFollowers() {
 	if b.Channel.ShortCircuit == Never {
 		return

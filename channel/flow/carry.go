@@ -49,7 +49,7 @@ func (c *Channel) Entrance() bool {
 // setting from the channel template but ignore it, because their event ids are chosen by steps.
 func (c *Channel) Deduplicates() bool { return c.Deduplicate > 0 && c.Entrance() }
 
-// CarriesData reports whether the steps of the channel get a link to the data that entered the flow.
+// CarriesData reports whether each step also gets a URL for downloading the data of the flow's original event.
 func (c *Channel) CarriesData() bool {
 	if c.Carry == "" {
 		return false

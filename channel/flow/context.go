@@ -22,9 +22,11 @@ type Context struct {
 	Origin Origin
 	// Joins says which branch the event is in, for each enclosing Parallel that merges the answers of its branches.
 	Joins join.Tickets
-	// Takers names the Parallel branches that received the event and answer by callback. The join labels their answers with these names.
+	// Takers records which step of a Parallel's branch accepted the event and will answer by callback. The merged event needs that step's
+	// name, even if the Parallel is edited before the answer arrives.
 	Takers join.Takers
-	// Joined is set on a join's merged event, to that event's id. If the event comes back to the join, it is not merged a second time.
+	// Joined marks an event that a join has produced by merging others, and holds that event's id. The event may reach the same join again,
+	// for example as a resent dead letter. The mark keeps it from being merged twice.
 	Joined string
 	// Late is set while the event is at a step that answers by callback.
 	Late LateAnswer
@@ -32,19 +34,23 @@ type Context struct {
 	ChosenAt string
 	// Returns is the call stack of nested flows. It says where the event continues when an inner flow ends.
 	Returns Returns
-	// Returning means that the inner flow ended without an answer, and the event only has to return to the outer flow.
+	// Returning marks a dead letter whose nested flow finished without an answer, but could not return because the calling step was gone.
+	// When the dead letter is resent, we retry only the return, and do not call the last step again.
 	Returning bool
 	// Unverified is set if the stored Context's signature could not be verified. All other fields except Run are then empty.
 	Unverified *Unverified
 }
 
-// WasChosenAt reports whether ChosenAt contains s.
+// WasChosenAt reports whether a person has decided on this event at the approval step s.
 func (c Context) WasChosenAt(s *Step) bool {
 	return c.ChosenAt != "" && strings.Contains(c.ChosenAt+" ", " "+s.UID+" ")
 }
 
-// LateAnswer is the state that an event keeps while it waits for its step's callback. Key identifies the callback URL. Steps is the flow's
-// version when the step was called. Replies is how many more times the event may go through a Broker, which stops endless loops.
+// LateAnswer is the state that an event keeps while it waits for its step to answer by callback:
+//
+//   - Key identifies the callback URL.
+//   - Steps is the flow's version when the step was called.
+//   - Replies is how many more times the event may go through a Broker. This limit stops endless loops.
 type LateAnswer struct{ Key, Steps, Replies string }
 
 // Caller identifies a client that wants a flow's answer. The zero value means that there is no such client.
@@ -53,10 +59,11 @@ type Caller struct {
 	Namespace string
 	// ID is a hash of the caller's token, so that records do not reveal the token.
 	ID string
-	// Named is true if the client chose the token for fetching the answer. It can then fetch the answer even if our response never reaches
-	// it.
+	// Named is true if the client supplied the token that it will fetch the answer with, rather than getting one in our response. Such a
+	// client can fetch the answer even if our response is lost.
 	Named bool
-	// Workflow is true if the caller is a workflow run, which may need to be woken up.
+	// Workflow is true if the caller is a workflow run. The run may be suspended while it waits, so we must wake it when the answer is
+	// ready.
 	Workflow bool
 }
 
@@ -64,8 +71,8 @@ type Caller struct {
 // Claim is the payload's signed name. The zero value means that there is no such payload.
 type Origin struct{ Owner, Claim string }
 
-// StatedOrigin returns where the data of the flow's original event is stored. It need not verify the record's context header, because the
-// payload's name has its own signature.
+// StatedOrigin reads from a record's context header where the data of the flow's original event is stored. It does not check the header's
+// signature. That is safe because Origin.Claim, which names the data, is signed separately.
 func StatedOrigin(rec *backend.Record) Origin {
 	text, _, _ := strings.Cut(HeaderValue(rec, ContextHeader), ";")
 	values, _ := url.ParseQuery(text) // a malformed header yields an empty Origin
@@ -76,9 +83,10 @@ func StatedOrigin(rec *backend.Record) Origin {
 //
 //	sidestep-context: <fields, as in the query of a URL>;<base64 mac>
 //
-// The header decides which client gets an answer, so it is signed together with the event's id and source. A flow's author can read the
-// header of a request. To keep them from using it in another namespace, a request's signature also covers the flow's namespace. Unknown
-// fields are ignored. Records store the Run in a separate header.
+// The header decides which client gets an answer, so it is signed together with the event's id and source. In a request, the signature
+// also covers the flow's namespace. Otherwise a flow's author, who can see such requests, could reuse the header in another namespace.
+//
+// Unknown fields are ignored. Records store Context.Run in a separate header.
 const ContextHeader = "sidestep-context"
 
 // ContextOf returns the Context of an event.
@@ -103,13 +111,14 @@ func (c Context) On(e *event.Event) *event.Event {
 	return e.WithContext(&attached)
 }
 
-// Attach is like On, but modifies e in place. e must not be shared yet.
+// Attach sets e's Context to c, in place. e must not be shared yet.
 func (c Context) Attach(e *event.Event) { e.SetContext(&c) }
 
 // OnlyRun returns a Context that keeps only c's Run.
 func (c Context) OnlyRun() Context { return Context{Run: c.Run} }
 
-// PassContext returns the answer of step s with a Context derived from that of the event that s received.
+// PassContext copies the Context from the input of step s ("got") to its answer, and returns the answer. It resets the fields that applied
+// only to the input.
 func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	before := ContextIn(got)
 	if s.exit == "" && before.ChosenAt == "" && before.Joined == "" && before.Run.Round == 0 {
@@ -132,8 +141,8 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	return c.On(answer)
 }
 
-// PassInside returns a step's answer with the Context of the step's input. Unlike PassContext, it assumes that the answer stays in the
-// flow. Use it after a flow edit, when the old step no longer tells where the answer goes.
+// PassInside copies the Context from a step's input to its answer, and treats the answer as staying in the flow. Use it in place of
+// PassContext after a flow edit. The step's configuration may then say that the answer leaves the flow, although this event has steps left.
 func PassInside(got, answer *event.Event) *event.Event {
 	c := ContextOf(got)
 	c.ChosenAt, c.Joined, c.Run.Round = "", "", 0
@@ -147,7 +156,7 @@ func WithoutCaller(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Detached returns e without the references to its waiting client, outer flows and joins, so that its answer reaches none of them.
+// Detached returns e cut off from everything that waits for its result. Its answer then goes to no client, calling flow or join.
 func Detached(e *event.Event) *event.Event {
 	c := ContextOf(e)
 	c.Caller, c.Returns, c.Joins, c.Takers = Caller{}, "", "", ""
@@ -199,7 +208,8 @@ func (c *Context) encode(scope string) string {
 	return values.Encode()
 }
 
-// InRecord is the scope argument for signing the context header of a stored record. For an HTTP request, the scope is the namespace.
+// InRecord is the scope to pass when signing or verifying the context header of a stored record. A signature is valid only in its own
+// scope. Headers of HTTP requests use the flow's namespace as their scope.
 const InRecord = ""
 
 // signedText returns the text that the signature of a ContextHeader covers.

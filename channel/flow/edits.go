@@ -88,11 +88,13 @@ func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 // ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For is like StepFor, but uses only the flow version from the record's steps header (RecordedSteps).
+// For returns the step that should receive an event read from s's log, given the flow's steps when the event was stored. See StepFor.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
 // StepFor returns the step that should receive an event read from s's log. That is s, unless the flow was edited after the event was
-// stored. Pass the record's RecordedSteps and Run.Way. It returns nil if s is a Parallel branch that is newer than the event.
+// stored. It returns nil if s belongs to a Parallel branch that was added since.
+//
+// "were" lists the flow's steps when the event was stored (RecordedSteps). "way" says which flow version the event follows (Run.Way).
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -114,10 +116,11 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home decides in which step's log to keep an event of s after a flow edit. It also returns the flow versions to store with the event.
+// Home decides where an event in s's log belongs after a flow edit. It returns the step whose log should hold the event, and the flow
+// versions to store with it.
 //
-// An event normally moves to wherever its step is now. If its step was removed, it stays in s's log. If the Sequence has become too short
-// to have that log, the event goes to the log of step 0, which always exists.
+// Logs are named by step number. If the event's step has a new number, the event moves to that log. If the step was removed, the event
+// stays where it is. But if the Sequence is now too short to have that log, the event goes to the log of step 0, which always exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -132,8 +135,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen helps to find all events of the steps that the predicate selects. After a flow edit, those events may be in the logs of the
-// flow's other steps. So it returns the UIDs of all steps in each flow that has both selected and unselected steps.
+// PartlyChosen finds the flows in which the predicate selects some steps but not all, and returns the UIDs of all their steps. To find
+// every event of the selected steps, search the logs of all these steps: a flow edit can leave an event in another step's log.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {

@@ -15,14 +15,16 @@ func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether s produces the flow's final answer, the one that a waiting client receives. A Sequence's last step does, unless it
-// just forwards the event to another Sequence. So does a step that replies to a URL, a Broker or a channel that fans out, because we cannot
-// follow the event any further.
+// Last reports whether s produces the flow's final answer, the one that a waiting client receives. Normally that is a Sequence's last step.
+// If that step just forwards the event to another Sequence, the answer comes from there.
+//
+// A step also counts as last if we cannot follow its answer any further: when it goes to a URL, a Broker or a channel that fans out.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// The final answer of this Parallel is merged from the answers of its branches, so every branch counts as last. A branch's filter
-		// counts only if it sends the event to a Broker or to another namespace.
+		// This Parallel merges the answers of its branches into the final answer, so every branch counts as last. A filter normally does
+		// not, because its branch comes next. But if it sends the event to a Broker or to another namespace, we follow the event no
+		// further.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false

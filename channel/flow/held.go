@@ -1,6 +1,7 @@
 package flow
 
-// Held returns a View of the removed channels that still have events (Table.Held). It is only for looking up their joins.
+// Held returns a View of the channels that were removed but still have events. Use it only to find a removed flow's join, which must still
+// be told when one of its branches fails.
 func (v *View) Held() *View { return v.heldView() }
 
 // viewOfHeld builds a View of t.Held. It copies the channels, because NewView modifies its table and t is read concurrently.

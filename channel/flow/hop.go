@@ -153,10 +153,11 @@ type Hop struct {
 	// the run's previous Hop, and may be nil.
 	Task  string
 	Began *Trail
-	// Halt names a change of state, such as a workflow run ending or a step being skipped. It is empty for a delivery attempt.
+	// Halt is empty for a delivery attempt. If it is set, the Hop reports something else, such as a workflow run ending or a removed step
+	// being skipped.
 	Halt Halt
-	// Pod is the pod whose sidecar ran the step, or "" if the step was called at its URL. If Pod is set, Event is the event that
-	// entered the pod.
+	// Pod is the pod whose sidecar ran the step, or "" if the step was called at its URL. A sidecar may run several steps in a row.
+	// Hop.Event is then the input of the first of them, and not necessarily of this step.
 	Pod string
 	// Spilled is why direct step-to-step delivery was interrupted just before this attempt, if it was.
 	Spilled SpillReason
@@ -164,10 +165,10 @@ type Hop struct {
 	Pause time.Duration
 	// Final is true if the attempt failed and the policy allows no more retries.
 	Final bool
-	// For says what the event is stored for. At a Broker, it lists the matching Triggers, as comma-separated "namespace/name". At a join,
-	// it is the join key.
+	// For names the recipients of a stored event. If a Broker stored it, For lists the matching Triggers, as comma-separated
+	// "namespace/name". If the event waits to be merged with others, For is the key of that join.
 	For string
-	// Late is true if the key in For identifies a wait for a step's callback, rather than a join.
+	// Late is true if the event waits for its step to answer by callback. Hop.For then holds the key of that callback.
 	Late bool
 }
 
@@ -177,7 +178,7 @@ func (h *Hop) CallTime() time.Duration { return max(0, h.Took-h.Result.Waited) }
 // IsTaskCall reports whether the hop is a call made by a workflow. The failure of such a call need not fail the run.
 func (h *Hop) IsTaskCall() bool { return h.Task != "" && h.Leg == ToStep && h.Halt == "" && !h.Final }
 
-// Halt is why a workflow run has stopped making calls, temporarily or permanently.
+// Halt says what a Hop reports if it is not a delivery attempt. Usually a workflow run has ended or gone to sleep.
 type Halt string
 
 // The values of Halt. A run that becomes a dead letter is reported as a failed hop instead.
@@ -187,7 +188,7 @@ const (
 	RunSleeps    Halt = "sleeps"  // the run sleeps in Hop.Task until Hop.Event.DeliverAt
 )
 
-// Ending is the outcome of a record.
+// Ending says what finally happened to a record that this process read from a log.
 type Ending uint8
 
 // The values of Ending.
@@ -236,7 +237,7 @@ const (
 	OtherCause    Cause = "other"
 )
 
-// ErrEndsProcess is the error that corresponds to EndsProcess.
+// ErrEndsProcess fails a workflow run that has repeatedly crashed the dispatcher, for example by running it out of memory.
 var ErrEndsProcess = errors.New("the dispatcher has died")
 
 // End describes how this process finished handling a record.
@@ -249,16 +250,16 @@ type End struct {
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
-	// For is set only when a dead letter is resent or discarded. It is the step that the event was meant for, or nil if that step was
-	// removed. It can differ from Subscription after a flow edit.
+	// For is the step that a dead letter was meant for. It is set only when the dead letter is resent or discarded, and only if the step
+	// still exists. After a flow edit, it may not be the step in End.Subscription.
 	For *Subscription
 	// Event is the input of the failed step. It is nil unless the event failed permanently.
 	Event *event.Event
-	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
+	// Steps is the number of steps run. Took is the time since the record was received or, for a dead letter, the time taken to resend it.
 	Steps int
 	Took  time.Duration
-	// Risk is the processing time whose results were only in memory, and would have been lost in a crash. Again is the number of steps that
-	// may have run twice because of an earlier crash.
-	Risk  time.Duration
+	// Risk is how much work a crash would have lost: the time spent running steps without storing their results.
+	Risk time.Duration
+	// Again is the number of steps that may have run twice because of an earlier crash.
 	Again int
 }

@@ -15,7 +15,7 @@ import (
 // inherit the ID of another, and the receiver would take its calls for duplicates.
 func (s *Step) Identity() string { return s.identity }
 
-// Sibling returns the step with the given Identity in the same flow as s, or s if there is none.
+// Sibling looks up a step of s's flow by its stable ID (see Step.Identity). It returns s if there is no such step.
 func (s *Step) Sibling(identity string) *Step {
 	if s.row != nil && (s.identity != identity || s.Removed()) {
 		for _, other := range s.row.steps {
@@ -27,12 +27,13 @@ func (s *Step) Sibling(identity string) *Step {
 	return s
 }
 
-// Exit returns "" if s's answer stays in its flow, and otherwise an ID for this exit from the flow. The ID is mixed into the event's later
-// idempotency keys. An event that reaches a step twice, by two paths or in a loop, thus has a different key each time.
+// Exit returns an ID for s if its answer leaves the flow, and otherwise "". The ID is mixed into all later idempotency keys of the event.
+// Without it, an event that reaches a later step twice, by two paths or in a loop, would look like a duplicate the second time.
 func (s *Step) Exit() string { return s.exit }
 
-// IdentityFor returns the Identity that s had when an event entered the flow. The event thus keeps its idempotency keys even if s's address
-// has changed since. If s was added after the event entered, the result is s's first Identity.
+// IdentityFor returns the ID of s to use in an event's idempotency keys. A flow edit can change a step's ID, but the keys of an event in
+// flight must not change. So this is the ID that s had when the event entered the flow. If s was added later, it is the first ID that s
+// had.
 func (s *Step) IdentityFor(way Way) string {
 	r := s.row
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
@@ -59,8 +60,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns the oldest Identity of a step, looking no further back than the flow version "earlier". The other two arguments
-// identify the step. It returns "" if the Identity is unknown.
+// identitySince takes step "number" of the given flow version, and returns the ID that this step had in the earlier version. If the step
+// was added in between, it returns the step's first ID. It returns "" if the ID is unknown.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -70,12 +71,12 @@ func (r *row) identitySince(earlier, version Steps, number int) string {
 	return ""
 }
 
-// numberIn returns the number that a step had in an earlier flow version, or -1. The last two arguments identify the step.
+// numberIn takes step "number" of the given flow version, and returns the number that this step had in the earlier version, or -1.
 func (r *row) numberIn(earlier, version Steps, number int) int {
 	return slices.IndexFunc(r.fates(earlier, version), func(f fate) bool { return f.isOne() && f.now[0] == number })
 }
 
-// identityAt computes the Identity of the step with the given number and address in a version of the flow.
+// identityAt computes the ID that a step has in the given version of the flow, for use in idempotency keys.
 func (r *row) identityAt(version Steps, number int, address string) string {
 	before, all := 0, 0
 	for n := range version.Len() {

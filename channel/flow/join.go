@@ -18,9 +18,10 @@ type Join struct {
 	Names []string
 }
 
-// addJoins sets Step.Join for all steps that take part in a join. A Parallel's branches can disagree during an update, so the join takes
-// its settings and its reply address from branch 0. If branch 0 has no subscriber, it lacks that reply address, and the Parallel gets no
-// join.
+// addJoins sets Step.Join for all steps that take part in a join.
+//
+// A Parallel's branches can have different settings during an update, so branch 0 decides. The merged event also goes to branch 0's reply
+// address. A branch without a subscriber does not have the Parallel's reply address, so if branch 0 has no subscriber, there is no join.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -61,8 +62,8 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore breaks the tie when two steps are both branch 0 of a Parallel. It reports whether s should be the Join.Host. A current step
-// wins over a removed one.
+// hostsBefore reports whether s, rather than the other step, should store the events that wait for a Parallel's join. Branch 0 does that,
+// but after an edit there can be two: the current one, and a removed one that is still draining. The current one wins.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -84,7 +85,8 @@ func (s *Step) branchNames() (names []string) {
 	return names
 }
 
-// DisplayName converts a branch's name in a joined event (PartName) to the name shown to users. An unknown name is returned unchanged.
+// DisplayName returns the name to show users for a Parallel's branch, given the name that labels its answer in the merged event. If no
+// branch has that label, it returns the label itself.
 func (j *Join) DisplayName(part string, slot int) string {
 	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
@@ -101,14 +103,15 @@ func (j *Join) DisplayName(part string, slot int) string {
 // IsBranch reports whether s is the subscriber of a Parallel's branch.
 func (s *Subscription) IsBranch() bool { return s.Part.Parallel && !s.Part.Filter }
 
-// LacksFilter reports whether s is the placeholder for a branch without a filter, and just forwards events to the branch.
+// LacksFilter reports whether s is a filter Subscription that only forwards events. Each branch of a Parallel has a filter Subscription,
+// even if the user gave it no filter.
 func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn() || s.Reply == nil) }
 
 // JoinsAnswer reports whether s is a branch of a Parallel that merges the answers of its branches.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 
-// takesPart reports whether s's answer must wait to be merged with the answers of the other branches. It must if the event's Context.Joins
-// lists this Parallel. The merged event no longer lists it.
+// takesPart reports whether s's answer must wait to be merged with the answers of the other branches. Pass the event's Context.Joins, which
+// lists the Parallels that still expect an answer for this event.
 func (s *Step) takesPart(tickets join.Tickets) bool {
 	if !s.JoinsAnswer() {
 		return false
@@ -117,7 +120,7 @@ func (s *Step) takesPart(tickets join.Tickets) bool {
 	return has
 }
 
-// JoinSource returns the source of the joined events of the Parallel or Trigger that s belongs to.
+// JoinSource returns the CloudEvents source attribute for the merged events that s's Parallel or Trigger produces.
 func (s *Step) JoinSource() string {
 	return "/" + s.Channel.Namespace + "/" + cmp.Or(s.Part.Flow, s.Name)
 }
@@ -127,8 +130,10 @@ func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether s is a filter in a Parallel with a join, and its HTTP request at this stage of delivery passes the
-// event on to the branch. A filter uses HTTP for that when an EventPolicy must be checked.
+// EntersBranchOverHTTP reports whether an HTTP request by s passes the event from a Parallel's filter on to its branch. "leg" says whether
+// the request goes to s's subscriber or to its reply address. The result is always false for a Parallel without a join.
+//
+// Filters pass events on over HTTP when an EventPolicy must be checked.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

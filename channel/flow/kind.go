@@ -27,17 +27,17 @@ func (s *Subscription) kind() Kind {
 	return PassesOn
 }
 
-// Ability is an optimization that a step may allow. Without any, an event is stored completely in the step's own log and then
-// processed by the dispatcher, which works for every step.
+// Ability is an optimization that a step may allow. The unoptimized path works for every step: the whole event is stored in the step's log,
+// and then the dispatcher reads and delivers it.
 type Ability uint8
 
 // The values of Ability.
 const (
-	// SkipLog: the step may get an event that is not in its own log.
+	// SkipLog: an event may be passed straight to the step, without being written to the step's log first.
 	SkipLog Ability = iota
-	// RunInPod: a pod may run the step together with others.
+	// RunInPod: our sidecar may call the step and its neighbors in the same pod, without returning to the dispatcher between them.
 	RunInPod
-	// TakeFromMemory: the step may get a large event straight from memory, without its data going to the payload store first.
+	// TakeFromMemory: the data of a large event need not be written to the payload store before it is sent to the step.
 	TakeFromMemory
 	// ReadEarly: the step may start reading an event that is still arriving, and that may be cut off.
 	ReadEarly
@@ -45,7 +45,8 @@ const (
 	AnswerEarly
 	// BeginEarly lets the step receive an incoming event while that event is still being written to the log.
 	BeginEarly
-	// RunUnrecorded is BeginEarly for later steps: they too may run while the incoming event is still being written to the log.
+	// RunUnrecorded: the step may run after an earlier step has answered, even if the flow's incoming event is still being written to the
+	// log.
 	RunUnrecorded
 )
 
@@ -80,9 +81,11 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether an event may go straight to s, without being stored in s's log first. The log is needed to keep events in
-// order, and to serve other subscribers. An at-most-once step needs it, or a redelivery to an earlier step would call s again. Joins and
-// callbacks need it because they derive their keys from the stored record.
+// aloneOnLog reports whether an event may go straight to s, without being stored in s's log first. The log is needed:
+//
+//   - if other subscribers read it too, or if events must stay in order
+//   - for an at-most-once step, which a redelivery to an earlier step would otherwise call again
+//   - for joins and callbacks, whose keys are derived from the stored record
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())

@@ -10,9 +10,11 @@ import (
 // LifecycleSources is the prefix of every lifecycle event's source.
 const LifecycleSources = "/sidestep/lifecycle/"
 
-// signatureAttribute proves that a lifecycle event, which announces a run's start or end, came from Sidestep. We do not announce runs that
-// a lifecycle event started. Without the signature, a sender could hide its run by posting a fake lifecycle event. The signature covers the
-// type and data, so it cannot be copied to another event.
+// signatureAttribute proves that Sidestep itself sent a lifecycle event, which announces that a run has started or ended. The signature
+// covers the event's type and data.
+//
+// The proof matters because a run that is started by a lifecycle event is not announced in turn. A sender could otherwise hide its run by
+// disguising its event as a lifecycle event.
 const signatureAttribute = "sidestepsignature"
 
 func lifecycleText(e *event.Event) string {

@@ -22,7 +22,8 @@ type Listen struct {
 
 const (
 	longestRun = 366 * 24 * time.Hour
-	// maxRemovedListens limits how many removed filters are kept, as each costs time per event and space in the Kubernetes status.
+	// Unfinished runs may still need event filters that were removed from their workflow. maxRemovedListens limits how many we keep,
+	// because each costs time per event and space in the Kubernetes status.
 	maxRemovedListens = 64
 )
 

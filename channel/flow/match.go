@@ -19,7 +19,7 @@ type fate struct {
 
 func (f fate) isOne() bool { return len(f.now) == 1 && !f.unclear }
 
-// then applies one more flow edit to f. The argument says, by step number, what that edit did to each step.
+// then follows a step through one more flow edit, and returns where the step ends up. edit[n] says what that edit did to step n.
 func (f fate) then(edit []fate) (next fate) {
 	for _, n := range f.now {
 		for _, to := range edit[n].now {

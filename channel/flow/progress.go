@@ -98,9 +98,10 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress reads the retry state of event e from its record. It returns nil if there is none, or if the state belongs to a subscription
-// with another UID. The UID is not checked if the step has answered and only the reply is left to send. That kind of record has just one
-// reader, so a different UID only means that the flow was recreated.
+// Progress reads the retry state of event e from its record. It returns nil if the record has none for the subscription with this UID.
+//
+// If the step has already answered and only the reply is left to send, any UID is accepted. Only one subscription reads such a record, so a
+// different UID just means that the flow was recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {

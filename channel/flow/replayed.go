@@ -22,10 +22,11 @@ func (s *Step) LostPosition(number int) *Step {
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed returns the step that should get the replay of an event that s once received, or nil. Pass the record's RecordedSteps and
-// Run.Way. The steps in the second result should get the event too, but only if its run has no other event to replay to them.
+// Replayed decides where to replay an event that step s once received, allowing for later edits to the flow. Pass the record's
+// RecordedSteps and Run.Way. The first result is the step that gets the event, or nil. The steps in the second result get it only as a
+// fallback, if no other event of the same run is replayed to them.
 //
-// Set entered to replay runs from the start. Only the event that entered the flow is then replayed, to the steps that are now first.
+// Pass entered=true to replay runs from the start. Only the flow's input event is then replayed, to the steps that are now first.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
 	r := s.row
 	switch {
@@ -36,8 +37,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		// The flow was edited during this run. Although step 0 received this event, it may be another step's answer and not the flow's
-		// input. Use it only as a fallback.
+		// We want the flow's input event. But the flow was edited during this run, so step 0 may have received another step's answer.
+		// Replay this event only if the run has no better one.
 		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]
 		}
@@ -49,9 +50,9 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords is for replaying the events of an older version of a Parallel. It returns the branches that may have no copy of those
-// events: branches added since, and branches whose old number vanished when the Parallel got shorter. All branches get the same input, so
-// these can use the copies of branch 0.
+// withoutRecords returns the branches of an edited Parallel that may have no events to replay from the given old version. Events are kept
+// for replay by branch number. So a branch lacks them if it is new, or if the Parallel has shrunk and lost the branch's old number. All
+// branches get the same input, so the caller can replay the events of branch 0 to them.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

@@ -78,8 +78,8 @@ func (c Context) Return() (Return, Context) {
 	return to, c
 }
 
-// StepOf returns the step that called a nested flow, and a version of that step's flow. The flow may have been edited since the call, so
-// use both to call Step.StepFor. The step is nil if its flow or branch was removed.
+// StepOf returns the step that called a nested flow, or nil if its flow or branch was removed. An edit may have moved the step since the
+// call. To find where it is now, call StepFor on the returned step, with the returned flow version.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps

@@ -102,8 +102,8 @@ func (r *row) fill(m *members) {
 		r.steps = make([]*Step, r.sums.Len())
 		return
 	case len(subs) == 0 && isComplete(m.all):
-		// The Sequence was deleted, so all its steps are draining. The list may end with steps that an earlier edit had already removed.
-		// Cut those off: the real last step is the first that sends to the flow's reply address.
+		// The Sequence was deleted, so all its steps are draining. Steps that an earlier edit removed may still be draining too, at the end
+		// of the list. To leave them out, end the list at the first step that sends to the flow's reply address.
 		reply := m.all[len(m.all)-1].Reply
 		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
 	}
@@ -168,8 +168,8 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether each of m's subscriptions has the address that the given flow version has at the same step number. Steps may be
-// missing from m. Extra steps at the end are allowed only if they are draining.
+// isPartOf reports whether the subscriptions in m match the given flow version, allowing for missing steps. For example, [a - c] matches [a
+// b c], but [a x c] does not. Draining steps beyond the end of the version are ignored.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {
@@ -201,8 +201,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter sets the flow version that is stored with each event that enters c, and returns the channel to use. If an older View also uses c,
-// it leaves c alone and changes a copy.
+// enter returns c updated with its flow's current version, which is then stored with each event that enters the channel. If an older View
+// shares c, enter updates and returns a copy.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

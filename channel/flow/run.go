@@ -26,8 +26,8 @@ type Run struct {
 	Scope string
 	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
-	// LastWait is the key under which the event last waited for a join or a callback. A flow edit can bring the event to the same step
-	// twice. WaitKey mixes in LastWait, so that the second wait does not look like a duplicate. Idempotency keys do not depend on it.
+	// LastWait identifies the event's most recent wait for a join or a callback. After a flow edit, the event may wait at the same step
+	// again. WaitKey includes LastWait, so that the two waits get different keys. Idempotency keys do not depend on it.
 	LastWait string
 	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
@@ -79,7 +79,8 @@ func (r Run) NextRound() Run {
 	return r
 }
 
-// WaitKey returns the key that identifies the run's next wait for a join or a callback. Pass a different text for each wait of a run.
+// WaitKey returns the key under which the run will wait for a join or a callback. A run may wait at several steps, so the argument must say
+// which wait is meant.
 func (r Run) WaitKey(text string) join.Key {
 	if r.LastWait == "" {
 		return join.KeyOf(r.Entry, text)
@@ -87,7 +88,7 @@ func (r Run) WaitKey(text string) join.Key {
 	return join.KeyOf(r.Entry, text, r.LastWait)
 }
 
-// AfterWait returns r with LastWait set. Call it when the wait for a join or a callback has ended.
+// AfterWait returns r updated after a wait for a join or a callback has ended, so that WaitKey gives the next wait a new key.
 func (r Run) AfterWait(key join.Key) Run {
 	r.LastWait = key.String()
 	return r
@@ -117,8 +118,8 @@ func (r Run) After(s *Step) Run {
 //
 //	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>[;<redrives>]]]]
 //
-// The header is not signed, so it stays usable if the signing key is lost. That is safe, because the callback URLs derived from it are
-// signed. Older releases drop the header when they store an event, and the event then counts as a new run.
+// runHeader is not signed, so that it survives the loss of the signing key. That is safe, because the callback URLs derived from it have
+// their own signature. An older release drops the header when it stores an event, and the event then counts as a new run.
 const runHeader = "sidestep-run"
 
 func (r Run) encode() string {

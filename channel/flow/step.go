@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// MaxSteps is the maximum number of steps in a chain, after which the event must be stored.
+// MaxSteps is how many steps in a row an event may pass through without being stored.
 const MaxSteps = 64
 
 // Step is a Subscription with its references to the rest of the table resolved.
@@ -40,8 +40,7 @@ type Step struct {
 	holders Holders // counts the tasks currently at this step
 }
 
-// ReplyOwner returns the channel that owns the payload of a large answer: the reply channel if there is one, and otherwise the
-// step's own channel.
+// ReplyOwner returns the channel under whose name a large answer of s is saved in the payload store.
 func (s *Step) ReplyOwner() string {
 	if s.ReplyChannel != nil {
 		return s.ReplyChannel.LogName()
@@ -53,10 +52,9 @@ func (s *Step) ReplyOwner() string {
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
 // Full returns why the step was paused automatically, or nil. The cause is repeated internal errors, or full dead letter storage.
-//
-// Full storage does not pause a removed step, which has little time to drain. Nor does it pause a step with its own dead letter sink,
-// unless that sink is a Broker: a dead letter might match none of the Broker's Triggers.
 func (s *Step) Full() error {
+	// Full storage does not pause a removed step, which has little time to drain, or a step that sends its dead letters to a sink. A Broker
+	// does not count as a sink here, because we store the dead letters that match none of its Triggers.
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
 	}
@@ -93,8 +91,8 @@ func (s *Step) NextInPod() *Subscription {
 // subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers is set only if the chain is a single step that replies to a Broker. It lists the Triggers to which a sidecar may pass
-	// answers directly, bypassing the Broker. The sidecar may call them in any order, but each at most once.
+	// Followers lists the Triggers to which the pod's sidecar may pass answers directly, bypassing their Broker. The sidecar may call them
+	// in any order, but each at most once. Only a chain of a single step that replies to a Broker has Followers.
 	Followers []Follower
 	// Memo is a cache for the code that runs chains in pods, which keeps its plan for this Chain here.
 	Memo atomic.Value
@@ -103,14 +101,15 @@ type Chain struct {
 	followers map[string]*Step // the steps of Followers, keyed by UID
 }
 
-// Follower is a Trigger's step to which a sidecar may route an answer by itself. An answer that satisfies the conditions in If
-// matches this Trigger and no other.
+// Follower is a Trigger that a pod's sidecar may call directly with a step's answer, bypassing the Broker. The field If holds conditions on
+// the answer. They guarantee that it matches this Trigger and no other.
 type Follower struct {
 	Step *Subscription
 	If   []plain.Condition
 }
 
-// newChain returns the longest chain from s that the configuration allows, or nil.
+// newChain returns the longest series of steps, starting at s, that may run without the event being stored in between. It returns nil if s
+// does not call a URL.
 func newChain(s *Step) *Chain {
 	c := new(Chain)
 	for ; s != nil && s.Kind == CallsURL && len(c.steps) < MaxSteps && !slices.Contains(c.steps, s); s = s.Next {

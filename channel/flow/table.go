@@ -15,9 +15,9 @@ type ShortCircuit uint8
 
 // The values of spec.shortCircuit. Tables are stored with these numbers.
 const (
-	// Colocated: only to a step in the same pod.
+	// Colocated skips storing the event only if the next step is in the same pod.
 	Colocated ShortCircuit = iota
-	// Always: also to remote steps, directly from the dispatcher.
+	// Always skips storing the event even if the next step is in another pod. The dispatcher then calls that step directly.
 	Always
 	// Never: the event is stored before every step.
 	Never
@@ -147,8 +147,8 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that the name in Step is only a guess: it is the name of a Service with the subscriber's host and port. Users are
-	// then shown the subscriber's address instead.
+	// SharesHost means that we only guessed the step's name, from a Service that has the same host and port as the subscriber. Users are
+	// then shown the subscriber's address, not the guessed name.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target

@@ -22,8 +22,9 @@ type Tables struct {
 	old   []*View // replaced Views that may still be held, oldest first
 }
 
-// Holders is the reference count of a View or one of its steps. The count of a replaced View can briefly go up, if Tables.Hold races with
-// Tables.Replace. That is harmless: Hold notices, and takes the new View instead.
+// Holders is the reference count of a View or one of its steps.
+//
+// Tables.Hold may increment the count of a View that was replaced a moment ago. That is harmless: Hold undoes it, and takes the new View.
 type Holders struct{ n atomic.Int64 }
 
 // Release decrements the reference count.

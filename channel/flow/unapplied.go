@@ -34,8 +34,8 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied drops the versions that are no longer needed once table t is in effect: each flow's version in t, and all older ones. It also
-// forgets flows that are not in t. A deleted flow that is still draining keeps its versions, because it may be recreated.
+// Applied is called once table t is in effect. It forgets each flow's versions up to and including the version in t. A deleted flow is
+// forgotten entirely, but only after it has drained and left the table, because it may be recreated until then.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
 	for key, versions := range u.upTo(t) {
@@ -48,7 +48,7 @@ func (u Unapplied) Applied(t *Table) {
 	maps.DeleteFunc(u, func(log string, left []Version) bool { return len(left) == 0 || !logs[log] })
 }
 
-// upTo returns, for each flow, the unapplied versions up to and including its version in t.
+// upTo returns, for each flow, the versions that applying table t would skip, followed by the version in t.
 func (u Unapplied) upTo(t *Table) map[rowKey][]Version {
 	if len(u) == 0 {
 		return nil

@@ -18,8 +18,8 @@ var ErrOtherKey = errors.New("its place in the flow was signed with another key:
 // without it. So it is stored unchanged, and works again if the key is restored.
 type Unverified struct{ header, id, source string }
 
-// signedForHeader holds the id and source of the event that a context header was signed for. It is needed when a join's merged event
-// inherits an Unverified header from its first input. The signature can then only be checked against that input's id and source.
+// A context header's signature covers the event's id and source. When a join merges events, the result inherits the first event's header.
+// If we could not verify that header, signedForHeader saves the first event's id and source, so that we can verify it later.
 const signedForHeader = "sidestep-context-for"
 
 // neededFields are the context header's fields without which an event cannot be routed. If the signature check fails, a header with any of

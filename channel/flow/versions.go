@@ -101,14 +101,15 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir is for an answer from a Parallel branch that has since been removed. It returns a branch with the same reply address, which can
-// forward the answer, or nil. If the removed branch had no reply address, wanted is false and the answer can be dropped. Pass the record's
-// RecordedSteps and Run.Way.
+// Heir finds a Parallel branch that can forward the answer of a removed branch, because it has the same reply address. It returns nil if
+// there is none. Pass the record's RecordedSteps and Run.Way.
+//
+// The bool is false if the answer can be dropped, because the removed branch had no reply address.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
 	at := lastIndex(all, order)
-	// The version history lacks the removed branch's reply address. But if s is that branch, still draining, s knows the address.
+	// We no longer know the removed branch's reply address. So only that branch itself can forward the answer, if it is still draining.
 	if at < 0 || i >= all[at].Replies.Len() {
 		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
 			return s, true

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// View is an indexed Table with precomputed chains. Each publish or delivery uses one View from start to finish; see Tables.
+// View is a Table prepared for fast lookups. Each publish or delivery uses one View from start to finish; see Tables.
 type View struct {
 	epoch   uint64
 	table   *Table

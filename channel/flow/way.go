@@ -12,9 +12,10 @@ import (
 )
 
 // A Sequence can be edited while events are halfway through it, so each event records the flow version that it follows. That version says
-// which steps the event has passed, and which remain. If an edit keeps these steps in order, the event switches to the new version. If the
-// edit reorders them, the event still visits them in the old order. Calls that are repeated after a crash thus happen in the same order,
-// with the same data for each idempotency key.
+// which steps the event has passed, and which remain. If an edit keeps these steps in order, the event switches to the new version.
+//
+// If the edit reorders them, the event still visits them in the old order. The reason is that calls may be repeated after a crash. In a new
+// order, a step would get different data under the same idempotency key.
 //
 //	has passed   edit                     goes on to
 //	a            [a b c] --> [a x b c]    x b c    switches to the new version
@@ -32,7 +33,8 @@ type Way struct {
 	Branch string
 }
 
-// Leaving returns the Way for an event that a flow edit moves out of s's log. In a Parallel, it saves the original branch number.
+// Leaving is called when a flow edit moves an event out of s's log. If s is in a Parallel, the result remembers the event's original branch
+// number.
 func (w Way) Leaving(s *Step) Way {
 	if s.Part.Parallel && w.Branch == "" {
 		w.Branch = strconv.Itoa(s.Part.Number)
@@ -98,7 +100,8 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether the flow is unchanged since an event was stored in s's log. Pass the record's RecordedSteps and Run.Way.
+// Unedited reports whether the flow is unchanged since an event was stored in s's log. The arguments are the flow versions that were stored
+// with the event: RecordedSteps and Run.Way.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -131,8 +134,8 @@ type Place struct {
 	Way   Way
 
 	Standing Standing
-	// Redriven means that an operator resent this event from the dead letters. If it is unclear which new step replaced the event's step,
-	// it then visits all candidates instead of failing.
+	// Redriven means that an operator resent this event from the dead letters. An event normally fails if an edit has replaced its step and
+	// we cannot tell by which new step. A resent event visits all possible replacements.
 	Redriven bool
 	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
@@ -176,8 +179,9 @@ func (v *View) Turn(p Place) (Turn, error) {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// The steps were reordered before any of them saw the event, so it can take the new order. Same=false has the event stored
-			// again, so that this choice survives a crash. Skip that on an ordered channel, where later events would overtake it.
+			// No step has seen the event yet, so it can take the new step order. The event must be stored again for this choice to survive
+			// a crash, and Same=false requests that. On an ordered channel we do not store it again, because later events would overtake
+			// it.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
@@ -212,8 +216,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// The event may come from a newer flow version that has not reached this process yet. A step that it has passed then looks removed,
-	// although it is really new. So do not switch the event to our version in that case.
+	// If the event has passed a step that we do not have, that step may come from an edit that has not reached this process yet. Switching
+	// the event to our flow version would then lose the fact that it has passed the step.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
@@ -258,7 +262,7 @@ func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	return numbers
 }
 
-// keepsOrder reports whether the unambiguously matched steps are still in their original order.
+// keepsOrder reports whether a flow edit has left the steps in their original order. It ignores steps whose new position is unclear.
 func keepsOrder(fates []fate) bool {
 	return slices.IsSorted(numbersOf(slices.DeleteFunc(slices.Clone(fates), func(f fate) bool { return f.unclear })))
 }
@@ -281,7 +285,7 @@ func (v *View) End(s *Step, way Way) (Turn, error) {
 	return r.turnTo(len(r.steps), Turn{Way: way.following(r.sums)})
 }
 
-// turnTo points t at step number n. If n is one past the last step, it marks t as Ended.
+// turnTo returns t with step number n as the event's next step. If n is one past the last step, the event leaves the flow.
 func (r *row) turnTo(n int, t Turn) (Turn, error) {
 	t.Ended = n == len(r.steps)
 	if t.Step = r.steps[min(n, len(r.steps)-1)]; t.Step == nil {
@@ -290,7 +294,7 @@ func (r *row) turnTo(n int, t Turn) (Turn, error) {
 	return t, nil
 }
 
-// numbersOf returns the current step numbers in fates, in order and without duplicates.
+// numbersOf returns the numbers that the given steps have after a flow edit. It keeps the argument's order, and drops duplicates.
 func numbersOf(fates []fate) (all []int) {
 	for _, f := range fates {
 		for _, n := range f.now {
@@ -314,8 +318,8 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	}
 	switch order = way.Order(); {
 	case order == "" || order == were || r.parallel:
-	// Step.Home moved this event to step 0's log, because its own step was removed. Its record then lists only the remaining steps: [c d]
-	// out of [a b c d] means that the event is at step 2.
+	// When a Sequence shrinks, the events of a removed step may be kept in step 0's log (see Step.Home). Their records then list only the
+	// remaining steps: [c d] out of [a b c d] means that the event is really at step 2.
 	case n == 0 && strings.HasSuffix(string(order), string(were)):
 		return order, order.Len() - were.Len(), true
 	default:

@@ -77,7 +77,8 @@ func sealedText(c *Channel, e *event.Event) string {
 	return "run " + workflow + " " + RunOf(e).Entry + " " + string(digest[:])
 }
 
-// StoreRun returns e as a stored run of the channel's workflow, with the state as its data.
+// StoreRun wraps the state of an unfinished workflow run in a signed event, which can be stored in a log. That event keeps the id, source
+// and attributes of e.
 func (s *Signer) StoreRun(c *Channel, e *event.Event, state []byte) *event.Event {
 	stored := ContextOf(e).On(&event.Event{
 		SpecVersion: e.SpecVersion, ID: e.ID, Source: e.Source, Type: StoredRunType, DataContentType: "application/json",

@@ -68,8 +68,8 @@ func preferredWait(header string) time.Duration {
 	return -1
 }
 
-// wishForAnswer checks whether the client asks for the flow's answer. If no answer can be given, "Prefer: wait" is ignored, and the 202
-// says why. A request with a token is rejected instead, because its client would poll in vain.
+// wishForAnswer checks whether the client asks for the flow's answer, and whether we can give one. If we cannot, we ignore "Prefer: wait"
+// and explain why in the 202. But if the client sent a token to fetch the answer with later, we reject the request: it would poll in vain.
 func (x *exchange) wishForAnswer() (w wish, err error) {
 	if w, err = wishOf(x.request); err != nil || !w.any() {
 		return w, err

@@ -154,7 +154,8 @@ func (want linkRequest) buttons(link *channel.Link) (all []button) {
 	return all
 }
 
-// postAnswer stores the late answer. That is the event or plain data in the body or, if the body is empty, the choice in the URL.
+// postAnswer stores an answer that was posted to a callback URL. The answer is the request body or, if that is empty, the URL's "answer"
+// parameter.
 func (x *exchange) postAnswer(link *channel.Link, chosen string) error {
 	b, err := x.read()
 	if err != nil {

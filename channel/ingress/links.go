@@ -56,8 +56,8 @@ func WithLinks(events http.Handler, prefix string, links http.Handler) http.Hand
 	})
 }
 
-// publicPath is a prefix that payload URLs may have. The public address (dispatch.answerURL) forwards only paths with this prefix to us, so
-// a payload URL at that address must include it.
+// publicPath is the only path prefix that reaches us from the public address (dispatch.answerURL). So payload URLs at that address must
+// begin with it too.
 var publicPath = strings.TrimSuffix(channel.LateAnswerPath, "/")
 
 func asksForLink(method, path, prefix string) bool {
@@ -116,7 +116,7 @@ func (l *links) shutdown(ctx context.Context) error {
 
 func (l *links) stop() { l.once.Do(func() { close(l.closed) }) }
 
-// linkListener accepts the connections that are handed over.
+// linkListener is the net.Listener through which net/http receives connections from fasthttp.
 type linkListener links
 
 func (l *linkListener) Accept() (net.Conn, error) {

@@ -47,8 +47,8 @@ func (s *Server) respond(ctx *fasthttp.RequestCtx, w *waiter) {
 	s.lingering.conns.Go(func() { s.respondLater(conn, ours, w, r) })
 }
 
-// respondLater sends r on a hijacked connection. If r is nil, it first waits for the flow's answer. fasthttp owns conn until the channel
-// "ours" is closed, so conn must not be used before then.
+// respondLater sends the response r on a hijacked connection. If r is nil, it waits for the flow's answer and sends that. The "ours"
+// channel is closed when fasthttp lets go of conn. Until then, conn must not be used.
 func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r *http.Response) {
 	defer conn.Close()
 	defer w.close()

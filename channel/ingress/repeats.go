@@ -34,8 +34,8 @@ var askAgain = refusal{
 	text: "the event is stored, but the payload store is unavailable: send it again for the answer, and it still runs once",
 }
 
-// afterStoring handles a client that has posted a duplicate and wants an answer: the client will get the original run's answer. Pass the
-// results of Accept. An error means that the event is stored, but this client cannot get the answer.
+// afterStoring takes the results of Accept. If the event was a duplicate and its client wants an answer, it makes the client wait for the
+// original run's answer. If it returns an error, the event is stored, but this client cannot get the answer.
 func (x *exchange) afterStoring(r *channel.Repeat, err error) error {
 	x.repeat = r != nil
 	switch {

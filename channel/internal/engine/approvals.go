@@ -13,7 +13,8 @@ import (
 var errBehindApproval = fmt.Errorf("%w, which takes no events from other namespaces, as they would skip a step that answers late: "+
 	"send to the flow's own address", errNoCapacity)
 
-// withoutSendersAnswer strips the approval decision from e if c is a Broker with an approval step, so that senders cannot forge it.
+// withoutSendersAnswer keeps a sender from faking an approval. If c is a Broker and one of its Triggers may wait for an approval, it
+// removes the event's "answer" attribute, which carries the decision.
 func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.Event {
 	if !c.Broker {
 		return e
@@ -36,8 +37,8 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes of e to restore when the nested flow that s calls has returned. If that flow asks for an approval, e's
-// earlier approval decision is left out.
+// carriedPast returns the attributes of e to save while step s calls a nested flow. They are restored when that flow returns. If the nested
+// flow asks for a new approval, the decision of an earlier approval is not saved.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)

@@ -21,8 +21,8 @@ const (
 	shareTimeout = 3 * time.Second
 	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly replaces maxBehindPause until the event is behindEarly old. Frequent retries give an up-to-date process more chances
-	// to get the event. They also avoid new side logs for longer delays, which other processes take seconds to discover.
+	// While an event is younger than behindEarly, its backoff is capped at behindPauseEarly. Each retry is a chance to reach a process that
+	// has the newer flow version. Also, a longer delay would need a new log to wait in, and other processes take seconds to discover it.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
@@ -89,8 +89,8 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// An edit can move an event back to step 0. Its record then lists only the remaining steps, say "b, c" of "a, b, c", which looks like
-	// an unknown flow version. IsNewer assumes that an unknown version in a recent record is newer, so leave e.Stored unset.
+	// If e.Stored is recent, IsNewer takes an unknown list of steps for a newer flow version. That would be wrong for an event that an edit
+	// moved to step 0's log: its record lists only the remaining steps, say [b c] of [a b c]. So leave e.Stored unset in that case.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due

@@ -328,8 +328,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog is called when a Trigger's event can no longer wait in memory. It reports whether to move the event to that Trigger's own log.
-// Otherwise the Broker's record is redelivered, and the other Triggers get it twice. It returns true at most once per task.
+// toOwnLog reports whether to move an event that can no longer wait in memory to its Trigger's own log. It returns true at most once per
+// task. Several Triggers share the record in the Broker's log, so leaving that record unacked would deliver it to all of them again.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false
@@ -341,7 +341,7 @@ func (t *task) toOwnLog() bool {
 // slowHold is the average processing time above which a Trigger counts as slow.
 const slowHold = 100 * time.Millisecond
 
-// shares counts a Broker's in-flight records per Trigger, so that a slow Trigger cannot fill the window that all Triggers share.
+// shares counts a Broker's in-flight records per Trigger, so that one slow Trigger cannot take all of the Broker's in-flight slots.
 type shares struct {
 	mu sync.Mutex
 	by map[string]*share // keyed by Trigger UID
@@ -387,7 +387,8 @@ func (s *shares) release(uid string) {
 	s.by[uid].released++
 }
 
-// slow reports whether the Trigger averages more than slowHold per record, estimated as records in flight divided by throughput.
+// slow reports whether the Trigger takes longer than slowHold to process a record, on average. It estimates that time as the number of
+// records in flight divided by the throughput.
 func (s *share) slow() bool {
 	if s.released == 0 {
 		return true // assume slow until the first record finishes

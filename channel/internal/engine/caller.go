@@ -38,8 +38,8 @@ type answerer struct {
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
-		// The caller reads large data from the payload store, so move the data there. It is only on local disk if it was buffered for a
-		// next step that a flow edit has since removed.
+		// A large answer may have been buffered on local disk for a next step that an edit has since removed. Move it to the payload store,
+		// where the waiting client can read it.
 		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) {
 			reply, _ = an.out.rehome(s.Channel, reply) // ignore the error: storeAnswer tries again
 		}
@@ -57,7 +57,7 @@ func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event 
 	return reply
 }
 
-// hasCapacity reports whether the caller's namespace may store another answer.
+// hasCapacity reports whether the namespace of the waiting client has enough storage quota left for another answer.
 func (an *answerer) hasCapacity() bool {
 	claims := an.r.eng.Claims
 	return claims == nil || claims.Room().RoomForAnswers(flow.ContextOf(an.at.Event).Caller.Namespace) == nil
@@ -101,7 +101,8 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	}
 }
 
-// storeEarly tries once to store the caller's answer now, so that a slow reply address or dead letter sink does not delay it.
+// storeEarly tries once to store the flow's answer where the waiting client can fetch it. Doing so before the event is forwarded keeps a
+// slow reply address or dead letter sink from delaying the client.
 func (an *answerer) storeEarly() {
 	if an.tried == an.owed {
 		return
@@ -111,8 +112,8 @@ func (an *answerer) storeEarly() {
 	}
 }
 
-// storeForRun stores this flow's answer for the workflow run that called the flow. It tries once, and fails if the payload store is down.
-// Other answers can wait out an outage in a side log, but this one must be stored before the task wakes the run.
+// storeForRun stores the answer of a flow that a workflow has called. It tries once, and fails if the payload store is down. The write
+// cannot be postponed as it can for other callers, because the workflow needs the answer as soon as we wake it.
 func (an *answerer) storeForRun() error {
 	switch err := an.r.eng.Answers.PutOnce(an.r.work, an.owed); {
 	case err == nil:

@@ -35,7 +35,7 @@ func asWork(method func(*task, *flow.Step) Outcome) Work {
 	return func(t Task, s *flow.Step) Outcome { return method(t.t, s) }
 }
 
-// do runs the checks and, if they all pass, the task's current leg.
+// do runs the next stage of the delivery, such as calling the step or forwarding its answer, unless one of the checks prevents it.
 func (t *task) do(s *flow.Step) Outcome {
 	for _, check := range t.r.eng.checks {
 		if o := check.Ask(Task{t}, s); o.Verdict != Undecided {

@@ -16,13 +16,15 @@ import (
 
 // A panic while processing a record does not crash the process. The effect depends on where it happens:
 //
-//   - In an ordinary leg, the event becomes a dead letter with the reason "internal error".
-//   - In a dead letter's leg, in a join, or outside any leg, the record stays unacked. The subscription restarts, which
+//   - While calling a step or passing its answer on, the event becomes a dead letter with the reason "internal error".
+//   - While sending a dead letter, in a join, or anywhere else, the record stays unacked. The subscription restarts, which
 //     redelivers the record and rebuilds queue or journal state that may be inconsistent.
 //   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// A step is paused once it has panicked maxPanics times. One panic is forgiven for every panicWeight successes. On a busy step, that
-	// would let one bad record restart the subscription forever. So maxPanics restarts within restartsWithin also pause the step.
+	// A step is paused when its panic count reaches maxPanics. The count drops by one for every panicWeight successes.
+	//
+	// A busy step may never reach that count, even though one bad record keeps restarting its subscription. So a step is also paused after
+	// maxPanics restarts in the period restartsWithin.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
@@ -53,7 +55,8 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns the given pause reasons, by step UID, plus those of the steps paused for panicking. It does not modify its argument.
+// with takes a map from step UID to pause reason, and returns it with the steps added that are paused for panicking. The argument is not
+// modified.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -165,8 +168,8 @@ func (t *task) afterPanic(s *flow.Step, v any) action {
 	return t.route(s, RefusedAt("", 0, panics.ErrInternal))
 }
 
-// containRest is the last-resort panic handler of a task's goroutine, for code outside advanceContained. It must be deferred. It leaves
-// the record unacked.
+// containRest recovers from any panic on a task's goroutine that nothing else has caught. The record stays unacked, and the subscription
+// restarts. It must be deferred.
 func (t *task) containRest() {
 	if v := recover(); v != nil {
 		t.caught(v)

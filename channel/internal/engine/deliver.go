@@ -111,8 +111,8 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	return o
 }
 
-// beforeStep returns Undecided if the chain's first step should be called now. It then also records the chain's start time, from which
-// Tuning.CheckpointAfter is measured.
+// beforeStep checks whether the first step for a stored event may be called now. If so, it returns Undecided, and starts the clock for
+// Tuning.CheckpointAfter, which limits how long the event goes from step to step without being stored again.
 func (t *task) beforeStep(s *flow.Step) Outcome {
 	o := t.at.BeforeAttempt(s)
 	if o.Verdict == Undecided {
@@ -214,7 +214,8 @@ func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 	return o
 }
 
-// toSpill ends a chain early. It stores the event, with its attempts so far, in the channel of s, whose runner takes over.
+// toSpill stops passing the event from step to step in memory. It stores the event, with its attempts so far, in the log of step s. The
+// reader of that log continues the delivery.
 func (t *task) toSpill(s *flow.Step) Outcome {
 	var seen []backend.Header
 	if !t.at.Tried.None() {
@@ -380,8 +381,8 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 // errCancelledInQueue means that a run ended while its request was queued. It wraps context.Canceled, so observers count no failure.
 var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
 
-// unlessCancelled returns a BeforeSend hook that fails if e's run was cancelled while the request waited for a slot.
-// Every step needs the hook, because a host without a configured limit still has an adaptive limit.
+// unlessCancelled returns a BeforeSend hook that aborts a queued request if e's run has been cancelled meanwhile. Any step's request may be
+// queued, because the Sender limits concurrency even for hosts with no configured limit.
 func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event) func(context.Context) error {
 	return func(context.Context) error {
 		if eng.hooks.Cancellations.IsCancelled(s, e) {
@@ -435,7 +436,8 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	// This reply uses HTTP only because an EventPolicy requires that. Send the run's identity, so that the receiver continues the run.
+	// This reply would normally be stored straight in the next channel, but an EventPolicy forces it through HTTP. Send the run's identity
+	// along, so that the receiver continues the run and does not start a new one.
 	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil):
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}
@@ -450,7 +452,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 //
 // A crash loses nothing, because the chain's original record is not acked until the chain ends. See relay.go for streaming.
 
-// replyMemory returns the memory in which a large answer of s may be kept, or nil if the answer must go to the payload store.
+// replyMemory returns m if a large answer of s may stay in memory, or nil if the answer must go to the payload store.
 func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	switch {
 	case s.Shadow != nil:
@@ -471,7 +473,7 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit copies the Context, and the attributes listed in Channel.Carry, from the step's input ("got") to its reply.
+// Inherit returns a step's reply with what it inherits from the step's input event: the Context, and the attributes in Channel.Carry.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
 	if s.Channel.Carry != "" {
 		reply = reply.Inherit(got, s.Channel.Carry)

@@ -29,7 +29,7 @@ import (
 // subscription without notifying the Observer.
 func (eng *Engine) Edits(uid string) flow.Edits { return eng.Tables.Edits(uid) }
 
-// leaveAfterEdit reroutes the event at s if a flow edit requires it. Otherwise it returns Undecided.
+// leaveAfterEdit reroutes the task's event if a flow edit requires it. It returns Undecided if delivery should continue at step s.
 func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	switch {
 	case s.Editing && t.at.Leg == flow.ToReply:
@@ -154,8 +154,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// If t.view is still the current table, nothing was edited during the call. This test does not work for a step that sends to a Broker,
-	// because task.call has already updated t.view.
+	// Skip HasEdited if the task still holds the current table. But always ask for a step that sends to a Broker: task.call refreshes
+	// t.view after calling such a step, so t.view is current even after an edit.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -170,7 +170,7 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	// Wait if the event has a newer flow version than we do. This is the first such check for answers from callbacks and nested flows.
+	// Wait if the event has a newer flow version than this process. Answers from callbacks and nested flows get here unchecked.
 	if o := t.awaitVersion(s); o.Verdict != Undecided {
 		return o
 	}
@@ -179,8 +179,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	// After an edit reorders the steps, a redelivered event normally still visits them as before the edit. It could then overtake older
-	// events, which follow the edited flow. So if events must stay in order per key, ignore the redelivery.
+	// When an edit reorders the steps, View.Turn keeps a redelivered event on the old route. There it could overtake older events that took
+	// the new route. So if events must stay in order per key, do not tell Turn about the redelivery.
 	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
@@ -225,7 +225,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply routes a stored answer whose flow version is unknown. It returns true if the answer has no steps left in this Sequence.
+// followReply routes a stored answer that does not say which flow version it follows. If the answer is leaving the Sequence, it returns the
+// outcome and true. Otherwise it returns false, and the caller must find the next step.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -292,9 +293,10 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o of a step that an edit removed while the event was waiting at subscription s. By now, s may serve a
-// different step. If the removed step was a Parallel's branch and has answered, another branch with the same reply address must forward the
-// answer. That branch is returned; otherwise the Step is nil.
+// atRemovedStep adjusts a result, such as a callback's answer, that arrives after an edit has removed its step. s is the subscription at
+// which the event waited, and may serve a different step by now.
+//
+// The answer of a removed Parallel branch may have to be forwarded by another branch. atRemovedStep returns that branch, or else nil.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -328,7 +330,8 @@ func (rep *reporter) reportHalt(s *flow.Step, why flow.Halt) {
 	rep.r.eng.Observer.Hop(h)
 }
 
-// moveIfOther moves the event from s to the given step. It returns Undecided if that step is nil or the same as s.
+// moveIfOther moves the task's event from step s to another step. If the destination is nil or the same step, it does nothing and returns
+// Undecided.
 func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
 		return Outcome{}
@@ -339,8 +342,8 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo moves the event from s to another step, normally by storing it at that step. If a process with a different flow version
-// would move the stored event back, the event is passed on in memory instead.
+// moveOrGo moves the event from s to another step, normally by storing it there. But two processes with different flow versions could keep
+// moving a stored event back and forth. If that seems likely, this task takes the event to the other step in memory.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
 		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // store the event, so that its key stays in order: see strays.go
@@ -351,8 +354,8 @@ func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	return t.moveTo(to)
 }
 
-// isOfAnotherTable guesses whether the event was stored by a process that runs a different version of the flow. We assume so if we do not
-// know the event's version, or if the event was stored after our last edit and is nevertheless at the wrong step.
+// isOfAnotherTable guesses whether an event that needs rerouting was stored by a process with a different version of the flow. One sign is
+// a version that we do not know. Another is that the event was stored after our latest edit: we would not have stored it at this step.
 func (t *task) isOfAnotherTable(s *flow.Step) bool {
 	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
 		return true
@@ -384,8 +387,8 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether a flow edit has moved the step that rec waits for to another subscription. The event is then moved at once,
-// due or not, so that r's log can be deleted. Only records stored before the runner started are checked.
+// isElsewhere reports whether a flow edit has moved the step of a waiting record to another subscription. A removed subscription hands such
+// records over before they are due, so that its log can be deleted sooner. Records stored after the runner started never count.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {

@@ -17,16 +17,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// A synced write can take longer than several steps. A "head start" hides that latency: the chain begins while its record is
-// still being written.
+// Writing an event's record to disk can take longer than calling several steps. A "head start" hides that latency: a task begins to call
+// the steps while the record is still being written.
 //
 //	Publish --+--> store --- written: 202 ---> the record is received
 //	          |                                        v
 //	          '--> task: calls steps ----------> waits for it, and goes on as the record's task
 //
-// Until the record arrives, the task only makes the first attempt at each step. Retries, dead letters, and answers that must be
-// stored or sent outside all wait. If the process dies or the task ends first, the record is delivered normally and its steps run
-// again. If the write fails, the sender gets a 503 and resends the event, although some steps have already run.
+// A task that starts early is restricted until the broker delivers its record: it makes only the first attempt at each step. Retries, dead
+// letters, and answers that must be stored or sent outside all wait for the record.
+//
+// If the process dies or the task ends first, the record is delivered normally and its steps run again. If the write fails, the sender gets
+// a 503 and resends the event, although some steps have already run.
 //
 // A large payload is written before its record, and meanwhile the task reads a local copy. The task starts only when all data has
 // arrived, because the Idempotency-Key depends on the data's hash.
@@ -44,8 +46,8 @@ const lastRecords = time.Second
 // never arrive, because another process has kept it. The steps then run twice.
 const recordTimeout = 30 * time.Second
 
-// headStartHeader holds "id@address". The id identifies the task that waits for the record, and the address identifies that
-// task's process: see backend.Giver.
+// headStartHeader marks a record whose delivery began before it was stored. Its value is "id@address": the id of the delivering task, and
+// the address of its process. Whoever receives the record forwards it there, so that the task can ack it.
 const (
 	headStartHeader = "sidestep-head-start"
 	headStartAt     = "@"
@@ -75,8 +77,8 @@ func (h *headStarts) open(sub backend.Subscription) {
 	h.sub, h.closed = sub, make(chan struct{})
 }
 
-// endHeadStarts stops tasks from beginning before their records are stored. Tasks that have begun get a moment to receive their records,
-// since a redelivery would repeat their steps.
+// endHeadStarts is called when the runner closes. From then on, no delivery may begin before its record is stored. Deliveries that already
+// did so need their records in order to ack them, so it keeps receiving for a moment. A redelivery would repeat their steps.
 func (r *runner) endHeadStarts() {
 	h := &r.starts
 	h.mu.Lock()
@@ -121,7 +123,7 @@ func (h *headStarts) remove(s *headStart) {
 	h.n.Add(-1)
 }
 
-// leave stops waiting for the record of s. It returns the record if it has just arrived, or else nil.
+// leave is called when a task that started early gives up waiting for its record. It returns the record if it has just arrived, or nil.
 func (h *headStarts) leave(s *headStart) *backend.Delivery {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -228,7 +230,7 @@ func (in *input) hasRecord() bool {
 	return rec != nil
 }
 
-// record waits for the record, and returns nil if it will not arrive.
+// record blocks until the broker delivers the record of a task that started early. It returns nil if the record will not arrive.
 func (s *headStart) record(r *runner) *backend.Delivery {
 	select {
 	case rec := <-s.received: // the usual case: the write finished before the steps did
@@ -268,8 +270,8 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart finishes a task that began before its record was stored. The task needs the record in order to ack it, so this waits for the
-// record. It returns e, or GivenBack (do not ack) if the record never arrives.
+// endHeadStart is called when a task ends. If the task began before its record was stored, it waits for the record, which the task must
+// ack. It returns the given Ending, or GivenBack (do not ack) if the record never arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:

@@ -65,10 +65,10 @@ type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns two times. "due" is when the leased work became due; it is zero unless the task was started just for that work. "led"
-	// is when this process became the leader.
+	// Since returns when the work became due, for example at a join's deadline, and when this process became the leader. The first time is
+	// zero unless the leader started the task just for that work.
 	Since() (due, led time.Time)
-	// Settle records that the task's outcome is durable. It is retried until it succeeds.
+	// Settle marks the work as done, once the task's result is safely stored. It is retried until it succeeds.
 	Settle(flow.Ending) error
 	// Release gives up the lease. It does nothing after Settle.
 	Release()
@@ -98,7 +98,7 @@ type StepLink interface {
 
 // Branches tracks events through the branches of a Parallel that has a join.
 type Branches interface {
-	// AddEntry adds headers to a record that enters a channel.
+	// AddEntry adds a header to a record that enters a Parallel with a join. All branches derive the same join key from that header.
 	AddEntry(*flow.Channel, *backend.Record)
 	// TakenBy is called before branch s passes e to a nested flow. It returns e's Context, updated to say that s will answer later.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
@@ -106,7 +106,8 @@ type Branches interface {
 	Answered(s *flow.Step, e, answer *event.Event) Outcome
 	// LeftOut returns the outcome of an event whose branch was removed.
 	LeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
-	// Failed is called when an event fails permanently at s. It returns f, updated if a join must be notified.
+	// Failed is called when an event fails permanently at s. If a join waits for the event's branch, Failed sets Detour in its result,
+	// which makes the task report the failure to the join.
 	Failed(v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
 }
 
@@ -137,18 +138,19 @@ type Cancellations interface {
 	Ended(context.Context, *flow.Step, *event.Event)
 }
 
-// Waker starts sleeping steps ahead of their events.
+// Waker starts steps that have scaled to zero before an event reaches them, to hide their cold start.
 type Waker interface {
-	// Calls tells the Waker that e is about to be sent. The request may be queued first; *called is set to the time when it leaves the
-	// queue. Calls returns nil if no step of the flow can scale to zero.
+	// Calls is called just before e is sent, so that later steps can be started in time. It returns nil if no step of the flow can scale to
+	// zero. The request may have to queue first: *called is set to the time when it is really sent.
 	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
-	// Delayed announces that e is due at s after the given delay. It returns how soon to call Delayed again, at most that delay.
+	// Delayed tells the Waker that e will be sent to s after the given delay, so that steps can be started in time. It returns how soon the
+	// engine must call Delayed again, which is never later than the delay.
 	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration
 }
 
 // Visit tells the Waker how a request that was announced with Waker.Calls went.
 type Visit interface {
-	// Called reports the result of a step, and returns how long the call waited for a pod. A pod may run several steps in one visit.
+	// Called reports a step's result, and returns how long the call waited for a pod. If the request ran several steps, call it for each.
 	Called(h *flow.Hop, took time.Duration, res *egress.Result) (coldStart time.Duration)
 	// End must be called exactly once, after all calls of Called.
 	End()

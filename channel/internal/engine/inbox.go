@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Inbox is a side log that a subsystem reads and starts tasks for. It is discovered, started and paused like any other side log.
+// Inbox is an extra log of a subscription that is read by a subsystem, such as joins, and not by the engine. The subsystem decides which
+// tasks to start. The engine discovers, starts and pauses an Inbox like the subscription's other side logs.
 type Inbox struct{ r *runner }
 
 // startInbox starts the reader of the subscription's inbox, unless it is already running. eng.mu must be held.
@@ -46,7 +47,7 @@ func (in Inbox) Name() string { return in.r.source }
 func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
 	r := in.r
 	subscribed := func() (err error) {
-		// Fetch one record more than the window holds, so that the reader can detect a backlog.
+		// Fetch one record more than may be in flight, so that the reader can tell when records are queuing up.
 		if r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, backend.Options{Window: cap(r.slots) + 1, Buffer: fetchBuffer}); err != nil {
 			return err
 		}
@@ -82,8 +83,8 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour is optional work to do before the step is called. If it is a Lease, Record is a dummy that exists in no log, and serves only
-	// to derive deduplication keys.
+	// Detour is optional work to do before the step is called. If it implements Lease, the task works on stored state, such as a join's
+	// events, and has nothing to ack. Record is then a dummy, used only to derive deduplication keys.
 	Detour Detour
 	// Settle, if set, is called instead of Ack, and retried until it succeeds. Set it if Record did not come from the inbox.
 	Settle func(context.Context) error
@@ -93,7 +94,7 @@ type Job struct {
 	Admitted, Done func()
 }
 
-// Start waits for a window slot and for memory, and then starts the job's task.
+// Start waits for a free in-flight slot and for memory, and then starts the job's task.
 func (in Inbox) Start(job *Job) error {
 	r := in.r
 	first := input{sub: r.sub, rec: job.Record, job: job, charged: int64(job.Record.Size() + recordOverhead)}
@@ -116,7 +117,7 @@ func (in Inbox) Start(job *Job) error {
 	return nil
 }
 
-// IsFull reports whether Start would wait for the window.
+// IsFull reports whether all in-flight slots are taken, so that Start would block.
 func (in Inbox) IsFull() bool { return in.r.isFull() }
 
 // IsStuck reports whether Start may block for a long time, because many tasks are waiting for a sink or for the backend.

@@ -37,7 +37,7 @@ type input struct {
 	ahead *headStart // set while the task runs before its record is stored; rec is then a placeholder
 }
 
-// checkpoint names a state of the task's event, and holds a callback to run once that state is stored: see TaskWriter.Checkpoint.
+// checkpoint holds cleanup (mark) that is safe only once the event's progress so far is stored: see TaskWriter.Checkpoint.
 type checkpoint struct {
 	name string
 	mark func() error
@@ -68,8 +68,8 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		// A record should contain an answer exactly if its progress header says that the step has answered. This header must be forged, or
-		// signed with an old key. Ignore it, and run the step again.
+		// The record and its progress header disagree on whether the step has answered. The header is probably forged, or signed with an
+		// old key. Ignore it, and run the step again.
 		in.progress = nil
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
@@ -89,7 +89,8 @@ func (in *input) open() error {
 // first returns the UID of the step that the task begins with.
 func (in *input) first() string { return cmp.Or(in.trigger, in.r.uid) }
 
-// keepAttempts saves the first step's failed attempts, so that restarting the chain does not reset that step's retry count.
+// keepAttempts saves the failed attempts at the task's first step. The task may have to start over from its record, and that must not reset
+// the retry count.
 func (in *input) keepAttempts(at *LegState) {
 	if at.Tried.Attempts > 0 && in.lease == nil && at.uid == in.first() {
 		in.progress = &flow.Progress{Leg: flow.ToStep, Tried: at.Tried}
@@ -117,7 +118,8 @@ type Input struct {
 	Window              int
 	// Ahead means that the task started before its record was stored, so Record is a placeholder.
 	Ahead bool
-	// Lease is the task's exclusive right to process stored state, such as a join's events. It may be nil.
+	// Lease is set if the task works on stored state, such as the events that a join has collected. It keeps other tasks from doing the
+	// same.
 	Lease Lease
 	// Permit is Job.Permit, if a Job started the task.
 	Permit Permit
@@ -194,8 +196,8 @@ func (in Input) Origin() Origin {
 // done so. Pass the time at which this process received the record, and Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	// If the record was redelivered, assume that another process was working on it until now. But if a delayed record has only just become
-	// due, the other process was merely waiting for it.
+	// A redelivery suggests that another process was working on the record until now. The exception is a delayed record that has only just
+	// become due: nobody can have started on it.
 	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait {
 		return received
 	}

@@ -26,9 +26,10 @@ import (
 //	                     '--> the server has not acted --> withdraw
 
 const (
-	// intentTTL is how long an intent lasts if its process exits without deleting it.
+	// intentTTL is how long the marker of an at-most-once call stays in the store if its process exits without deleting it.
 	intentTTL = 30 * 24 * time.Hour
-	// intentLinger is how long an intent outlives its record's ack, so that a duplicate or a stalled process cannot repeat the call.
+	// intentLinger is how long the marker of an at-most-once call is kept after the event is acked. A duplicate event or a stalled process
+	// could otherwise repeat the call.
 	intentLinger = time.Hour
 	// maxLingeringIntents and maxUnsentIntents bound the memory of an intentStore.
 	maxLingeringIntents = 200_000
@@ -54,7 +55,7 @@ func (cutOffError) Error() string {
 		"ask the service whether it has acted before you redrive"
 }
 
-// intentName identifies an attempt. It is the same for each copy of the event.
+// intentName identifies an attempt at an at-most-once call. Duplicates of an event get the same name.
 type intentName struct{ Namespace, Attempt string }
 
 func (n intentName) note() string { return claimcheck.OncePrefix + "intent-" + scope.Key(n.Attempt) }
@@ -62,10 +63,10 @@ func (n intentName) note() string { return claimcheck.OncePrefix + "intent-" + s
 // intentNote is the content of an intent. Its JSON is a stored format.
 type intentNote struct {
 	intentName `json:"-"`
-	// Token identifies the task that created the intent.
+	// Token identifies the task that stored this note. Only that task may make the call.
 	Token string `json:"token"`
-	// Record is a hash that identifies the log record that caused the call. If the event was stored twice, the task of the other record
-	// waits for this call to end, until Deadline at the latest.
+	// Record is a hash that identifies the log record that caused the call. A task that finds a different hash here is delivering a
+	// duplicate of the event. It waits for the call to end, until Deadline at the latest.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
 	// Route is a hash of where the call's answer goes next. Finished is set once the answer is safely stored. From then on, a duplicate of
@@ -79,15 +80,16 @@ func (i *intentNote) encode() []byte {
 	return text
 }
 
-// intentStore keeps intents in the payload store. It is safe for concurrent use.
+// intentStore keeps intents in the payload store. An intent is a marker that is written before an at-most-once call, so that nobody sends
+// the same attempt again. The store is safe for concurrent use.
 type intentStore struct {
 	store *claimcheck.Checkroom
 	added chan struct{} // signals an addition to lingering; capacity 1
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// After a store error, an intent may exist although its call was never sent. unsent remembers the tokens of these intents, so that the
-	// retry recognizes the intent as its own and may still make the call.
+	// A store error can leave a marker behind for a call that was never sent. unsent remembers the tokens in such markers, so that our
+	// retry recognizes its own marker and may still make the call.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -102,7 +104,7 @@ func newIntentStore(store *claimcheck.Checkroom) *intentStore {
 	return &intentStore{store: store, added: make(chan struct{}, 1)}
 }
 
-// create stores the intent. The call may be sent only if create returns nil. It fails if any task has already started this attempt.
+// create marks an attempt at an at-most-once call as started. It fails if any task has already done so. Send the call only on success.
 func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -125,14 +127,14 @@ func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	return errIntentCutOff
 }
 
-// withdraw deletes an intent that this task created, so that the attempt can be made again. It ignores the cancellation of ctx.
+// withdraw undoes this task's call to create, so that the at-most-once call may be sent again. It ignores the cancellation of ctx.
 func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
 	if s.delete(context.WithoutCancel(ctx), i.intentName) != nil {
 		s.keepToken(i)
 	}
 }
 
-// finish records in the intent that the call's answer is safely stored. This tells duplicates of the event how the call ended.
+// finish records that an at-most-once call has been answered and its answer safely stored. Duplicates of the event can then be discarded.
 func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -161,7 +163,7 @@ func (s *intentStore) keepToken(i *intentNote) {
 	}
 }
 
-// deleteLater schedules the deletion of an intent whose record was acked.
+// deleteLater deletes the marker of an at-most-once call after intentLinger. Call it once the event's record is acked.
 func (s *intentStore) deleteLater(name intentName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -220,8 +222,8 @@ const IntentNeed = "to store the intent of a call that is not repeatable"
 
 // Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
 type Intent struct {
-	// Logged is set if the call belongs to a workflow that keeps its own log of calls. That log already handles duplicate events, so the
-	// Intent need not delay or discard them.
+	// Logged is set if the call belongs to a workflow that keeps its own log of calls. Normally a duplicate of the event waits for the call
+	// to end, and is then discarded. Such a workflow handles duplicates itself.
 	Logged bool
 
 	sender   *sender
@@ -254,7 +256,8 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}}
 }
 
-// Guard ensures that the intent is stored before req goes out. The callback must send req. Any goroutine may call Guard.
+// Guard sends req through the callback, but first stores a marker that keeps anyone from sending this attempt again. If that fails, req is
+// not sent. Any goroutine may call Guard.
 func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egress.Result) egress.Result {
 	if i == nil || i.stored { // nothing to store: the call is repeatable, or this is the same attempt, resent after a 401
 		return send()
@@ -296,8 +299,8 @@ func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End records the attempt's result. Call it on the task's goroutine. The intent stays in the store, so that a redelivery cannot repeat the
-// call. Pass again=true if the server did not act on the call: End then deletes the intent, so that the call can be resent.
+// End records the attempt's result. Call it on the task's goroutine. The attempt normally stays marked as sent, so that a redelivery cannot
+// repeat it. Pass again=true if the server did not act on the call: End then removes the mark.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
@@ -309,17 +312,18 @@ func (i *Intent) End(res *egress.Result, again bool) {
 	}
 }
 
-// forgetAnswers is called when a task starts over and loses its calls' answers. It keeps those calls from being marked as finished.
+// forgetAnswers is called when a task starts over from its record. The answers to its at-most-once calls are then lost, so finishIntents
+// must not record them as safely stored.
 func (snd *sender) forgetAnswers() {
 	for _, i := range snd.intents {
 		i.answered = false
 	}
 }
 
-// finishIntents marks the task's at-most-once calls as finished, so that duplicates of the event are discarded from now on. It does not do
-// so for an answer that has only reached a side log. If that answer turns out to be unreadable, the event starts over, and would be
-// discarded as its own duplicate.
+// finishIntents marks the task's at-most-once calls as finished, so that duplicates of the event are discarded from now on.
 func (snd *sender) finishIntents(ending flow.Ending) {
+	// An answer that is still waiting to be forwarded (SetAside) is not safe yet. If it turns out to be unreadable, the event starts over,
+	// and must not be discarded as a duplicate of itself.
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return
 	}
@@ -335,7 +339,7 @@ func (snd *sender) sawCopy() bool {
 	return slices.ContainsFunc(snd.intents, func(i *Intent) bool { return !i.stored })
 }
 
-// deleteIntents schedules the deletion of the task's intents. It is called after the record is acked.
+// deleteIntents schedules the deletion of the markers that guard the task's at-most-once calls. It is called after the record is acked.
 func (snd *sender) deleteIntents() {
 	for _, i := range snd.intents {
 		snd.r.eng.intents.deleteLater(i.note.intentName)

@@ -14,7 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file tracks the delivery order of each key's waiting events, which may differ from their order in the side log.
+// On an ordered subscription, events with the same key must be delivered in order. Events that have to wait go to a separate log, the side
+// log, where they can get out of order. This file tracks their correct order.
 
 // keyQueues holds, for each key of an ordered subscription, the sequence numbers of its waiting events. The lowest number goes first.
 type keyQueues struct {
@@ -41,21 +42,23 @@ type keyQueue struct {
 	numbers []uint64 // sequence numbers, ascending
 	due     int64    // when the key's first event is due; Unix nanoseconds
 	missed  int      // the number of side log scans that did not find the first event
-	// The key's first event may lie behind its later events in the side log. A scan must then requeue those to reach it. seeking is when
-	// that search began, or 0. During the search, and afterwards until closedUntil, new events wait in memory instead of joining the queue:
-	// see task.letsQueueDrain. Both are Unix nanoseconds.
+	// The event that must go next may lie behind other events of its key in the side log. To reach it, the reader moves those to the end of
+	// the log. seeking is when that search began, or 0.
+	//
+	// New events of the key would prolong the searches, so they wait in memory during a search and until closedUntil. Both fields are Unix
+	// nanoseconds.
 	seeking, closedUntil int64
 }
 
 // neverDue is the due time of an event that is in flight.
 const neverDue = math.MaxInt64
 
-// maxMissed is how many consecutive scans may miss a due event before the queues are rebuilt. A few misses are normal: the event
-// may still be being written, or lie beyond the end of the scan.
+// maxMissed is how many scans of the log of waiting events may fail in a row to find a due event. After that, the queues are rebuilt from
+// the log. A few misses are normal: the event may still be being written, or lie beyond the end of the scan.
 const maxMissed = 16
 
-// newKeyQueues returns empty queues for one term as leader. This process writes the label into its records, to recognize them later. Pass
-// known=true if the side log is empty, so that there is nothing to load.
+// newKeyQueues returns empty queues that are valid for one leadership term. label is a unique string that this process puts in the records
+// it writes, to recognize them later. Pass known=true if no events are waiting, so that there is nothing to load.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
@@ -66,11 +69,13 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	return l
 }
 
-// numberHeader holds "number;label". The number orders the events of a key, and the label says which process wrote the record.
+// numberHeader is on the waiting events of an ordered subscription, and holds "number;label". Events with the same key are delivered in the
+// order of their numbers. The label identifies the process that wrote the record.
 const numberHeader = "sidestep-number"
 
-// A redrive into an ordered side log marks its records in two ways. It adds redrivenHeader, which stays. It also ends numberHeader with
-// redrivenLabel, which the leader replaces when it requeues the record.
+// These mark a dead letter that an operator has resent to an ordered subscription. redrivenLabel ends the numberHeader, and tells the
+// leader to add the record to its key's queue. The label is lost when the leader rewrites the record, so redrivenHeader is the lasting
+// mark.
 const redrivenHeader, redrivenLabel = "sidestep-redriven", ";redriven"
 
 func (l *keyQueues) header(number uint64) backend.Header {
@@ -79,8 +84,8 @@ func (l *keyQueues) header(number uint64) backend.Header {
 	return backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + ";" + l.label}
 }
 
-// enter adds a record from the side log to its key's queue, and returns its sequence number. If this process wrote the record, it was
-// queued at that time, so enter adds nothing and returns own=true.
+// enter adds a waiting record to its key's queue, and returns its sequence number. Records that this process wrote are already in their
+// queues. For those, enter changes nothing and returns own=true.
 func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	text, label, _ := strings.Cut(flow.HeaderValue(r, numberHeader), ";")
 	number, _ = strconv.ParseUint(text, 10, 64) // 0 if the header is missing
@@ -93,7 +98,8 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	return l.put(r.Key, number, flow.Due(r)), false
 }
 
-// relabel changes the label that this process writes into its records, so that it no longer recognizes earlier records as its own.
+// relabel makes this process treat the records that it has written so far as another process's. That restarts the scan that loads the
+// queues, because the scan ends at the first record of our own.
 func (l *keyQueues) relabel(label string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -132,8 +138,8 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 // so that it cannot collide with a concurrent redrive, which uses odd numbers.
 func (l *keyQueues) next() uint64 { return max(l.last+2, uint64(time.Now().UnixNano())) &^ 1 }
 
-// aheadBelow is the sequence number below which an event jumps the queue. Such events are numbered in Unix microseconds, and ordinary
-// events in Unix nanoseconds, so the two ranges do not overlap.
+// An event that a flow edit moves back to its Sequence's first log must go before newly posted events. So it gets a sequence number below
+// aheadBelow: the Unix time in microseconds. Ordinary events are numbered in nanoseconds, which is always above.
 const aheadBelow = 1 << 56
 
 // nextAhead returns a sequence number for an event that jumps the queue. It sorts before all ordinary sequence numbers.
@@ -168,7 +174,7 @@ func (l *keyQueues) expect(due int64) {
 	}
 }
 
-// hurry requests another scan of the side log even if nothing is due, so that cancelled events can leave early.
+// hurry requests another scan of the waiting events even if none is due, so that the events of cancelled runs are removed promptly.
 func (l *keyQueues) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,8 +278,8 @@ func (l *keyQueues) remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// takeFirst lets a rollback take each key's events out of the side log in order. If r is first in its key's queue, takeFirst dequeues it
-// and returns true. Otherwise it updates r so that the caller can append r to the side log again.
+// takeFirst helps to empty the log of waiting events in order, before a downgrade to an older release. If r is the next event of its key,
+// takeFirst dequeues it and returns true. Otherwise the caller must append r to the same log again; takeFirst prepares it for that.
 func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	number, _ := l.enter(r)
 	l.mu.Lock()

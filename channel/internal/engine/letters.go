@@ -38,8 +38,8 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether to store a dead letter instead of sending it to the sink, because we lack the key that it was signed with.
-// Until that key is restored, the sink would get the event without its data and Context, and could never resend it whole.
+// awaitsKey reports whether to keep a dead letter here until a missing signing key is restored, and not send it to the sink. Without the
+// key, the sink would get the event without its data and Context, so nobody could resend it whole.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -78,7 +78,7 @@ func (t *task) withoutPayload(err error) Outcome {
 //
 //	failed --> publish to <log>//<uid>/dead-letters --> settle its record
 //
-// Package letters lists, redrives and drops the stored dead letters.
+// Operators list, resend and drop these dead letters through package letters.
 
 var errKeepNone = errors.New("the settings have none kept")
 
@@ -134,8 +134,8 @@ func (out *writer) keepLetter(s *flow.Step) error {
 	p := flow.Progress{Leg: flow.ToDeadLetter}
 	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
 	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
-	// Another process may have stored the same dead letter before it died. Record that, so that dropping one copy does not delete the run's
-	// files. Ignore errors, because a payload store outage must not block the dead letter.
+	// Dropping a workflow's dead letter normally deletes the run's files. But a process that died may have stored a second copy, which
+	// needs them too, so record that possibility. Ignore errors, because a payload store outage must not block the dead letter.
 	if s.Workflow != nil && !out.in.view().OthersUntil(out.in.received, eng.hooks.LastDeathAfter).IsZero() {
 		_ = eng.Letters.NoteCopy(out.r.work, s, h.Event)
 	}

@@ -19,8 +19,8 @@ import (
 //   - the Budget is not exceeded.
 //
 // These three limits are called shares. A run keeps its memory while it waits for more, so runs could deadlock. To prevent that, the
-// largest waiting run may exceed a share once the active runs use little of it. That run stays the largest, so it finishes while the
-// others wait.
+// largest waiting run may exceed a limit once the runs that are not waiting hold little memory. It stays the largest, so it can keep
+// growing and finish while the others wait.
 //
 // The largest run may even exceed the whole Budget. An eighth of the Budget still stays available for other purposes. Namespaces that
 // use little memory may also keep growing, until all runs together use 1.5 times the Budget.
@@ -106,7 +106,8 @@ type MemoryHolder struct {
 
 // Grow blocks until it has acquired n more bytes. If ctx ends first, it acquires nothing and returns the cause.
 //
-// If the size is not known in advance, call Grow with 0 until MayGrow returns true, then allocate, and then call Grown.
+// If you learn the size only by allocating, call Grow(ctx, 0) for as long as MayGrow returns false. Then allocate, and report the size with
+// Grown.
 func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
 	s, w := h.Shares, &shareWaiter{MemoryHolder: h, n: n, granted: make(chan struct{})}
 	s.mu.Lock()
@@ -131,7 +132,7 @@ func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
 	return context.Cause(ctx)
 }
 
-// MayGrow reports whether the holder may allocate an unknown amount now. The caller reports the amount afterwards with Grown.
+// MayGrow reports whether h may take more memory now. Use it before an allocation of unknown size, and then report the size with Grown.
 func (h *MemoryHolder) MayGrow() bool {
 	s := h.Shares
 	if s.total.Load() <= guaranteedShare || h.pass.Load() {
@@ -185,8 +186,8 @@ func (h *MemoryHolder) isModest(n int64) bool {
 	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
-// free returns how many bytes are really free, which may be negative. MemoryHolders charge at most 7/8 of the Budget, even if they use
-// more, so their excess is subtracted here.
+// free returns how many bytes are really free, which may be negative. The Budget's own figure can be too high, because we reserve at most
+// 7/8 of the Budget, however much the MemoryHolders use.
 func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adjusts h's byte count and its number of blocked Grow calls. h.Shares.mu must be held.
@@ -272,8 +273,8 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		// Check the step's limit (w.in[0]), the namespace's and the global one in turn. Even if w fits within its step's limit, it must not
-		// overtake a task of the same step that is still waiting.
+		// The request must fit three limits: the step's (w.in[0]), the namespace's and the global one. It also has to queue if an earlier
+		// request of the same step is still blocked.
 		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}

@@ -23,9 +23,10 @@ import (
 //	store the record with a Reservation --> First --+-- its own Reservation --> the event goes on
 //	                                                '-- another --------------> the record is settled
 //
-// We store the record first and reserve its name afterwards. The other way round, a crash could leave a name reserved for an event that
-// never runs. A redelivered record recognizes its own reservation. Names are kept in the payload store, because not every backend can look
-// up records by key.
+// A record is stored before its deduplication name is reserved. Otherwise a crash in between would leave the name taken, and the sender's
+// retry would be discarded although the event never ran. A redelivered record recognizes its own reservation.
+//
+// Reservations are kept in the payload store, because not every backend can look up records by key.
 //
 // intents.go uses the same technique to pick the task that makes an at-most-once call.
 
@@ -105,7 +106,8 @@ type UniqueNames struct {
 	recent, former map[string]*Reservation // two generations of cached results, keyed by Name + Entry
 }
 
-// First tries to reserve c.Name. If c is a duplicate, it returns the original's Reservation, and otherwise nil. Store c's record first.
+// First checks whether a record is a duplicate, by trying to reserve c.Name for it. If another record already has the name, it returns that
+// record's Reservation, and otherwise nil. The record must be stored before this call.
 func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, error) {
 	key := c.Name + c.Entry
 	first, err, _ := n.reserving.Do(key, func() (_ any, err error) {
@@ -125,7 +127,7 @@ func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, 
 	return repeated, nil
 }
 
-// isDecided reports whether First has cached a result for c. Nothing is cached if First skipped the check during a store outage.
+// isDecided reports whether the result of the duplicate check for c is cached. It is not if a store outage made us skip the check.
 func (n *UniqueNames) isDecided(c *Reservation) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known

@@ -57,7 +57,8 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 			Namespace: outer.Channel.Namespace, Name: to.Call, Entry: scope.Of(t.in.view().Position()...), At: time.Now(), Window: returnWindow,
 		}
 	}
-	// The outcome needs the outer step's input event, which was not saved. Substitute the nested flow's last event.
+	// We continue as if the outer step had just answered. That requires the step's input event, which was not saved, so the nested flow's
+	// last event stands in for it.
 	entered := run.On(cmp.Or(answer, t.at.Event).With(to.Carried...))
 	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Position{Event: entered, Steps: steps, Travel: t.at.Travel})
 }
@@ -81,8 +82,8 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 // step's own runner, or one namespace could use up another's in-flight slots and memory.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace handles a reply or dead letter that must be sent over HTTP for a step in another namespace. A slow request would tie up
-// our namespace's runner, so the event moves to the runner of s. It returns Undecided if this task should carry on.
+// leaveNamespace keeps one namespace's slow requests from tying up another's runner. If step s is in another namespace and must send a
+// reply or dead letter over HTTP, it hands the event to that step's own runner. It returns Undecided if this task should carry on.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

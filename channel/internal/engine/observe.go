@@ -19,7 +19,7 @@ type Tracer interface {
 
 // Span is the trace span of a hop in progress.
 type Span interface {
-	// Then starts the span of the next hop in the same pod. The new trace context is derived from this span's with Trace.Next.
+	// Then starts the span of the next step, when one pod runs several steps in a row. It derives the trace context with Trace.Next.
 	Then(h *flow.Hop) Span
 	// End reports the hop's result. It is called once, and last.
 	End(h *flow.Hop)
@@ -65,8 +65,8 @@ type UnderWay struct {
 	// is when the record became ready for delivery.
 	Record string
 	Due    time.Time
-	// StoreNeed is set if no attempt is in flight, because the event is waiting for the payload store. It says why the store is needed.
-	// This applies only to events that reached the step in memory.
+	// StoreNeed says why the event needs the payload store, if it is waiting for that store. No attempt is in flight then. Such waits are
+	// listed only for events that were passed to the step in memory.
 	StoreNeed string
 
 	identity string // the called step's identity: see flow.Step.Identity
@@ -153,7 +153,7 @@ type reporter struct {
 	notes    Notes            // writes the run's history; nil if none is recorded
 }
 
-// call returns the Hop of the next attempt to send e to dest.
+// call prepares the report that the Observer will get about the next attempt to send e to dest.
 func (rep *reporter) call(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	rep.hop = flow.Hop{
 		Leg: leg, Travel: rep.at.Travel, Channel: s.Channel, Subscription: s.Subscription, Event: e,
@@ -165,15 +165,15 @@ func (rep *reporter) call(s *flow.Step, leg flow.Leg, dest string, e *event.Even
 	return &rep.hop
 }
 
-// write returns the Hop of the next attempt to store e in a log.
+// write prepares the report that the Observer will get about the next attempt to store e in a log.
 func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Event) *flow.Hop {
 	h := rep.call(s, leg, log, e)
 	h.Stores, h.Attempt = true, rep.at.Pauses+1
 	return h
 }
 
-// begins adds h to the list of attempts in flight, and rep.ends removes it. The steps argument is the most steps that a pod may run in
-// this attempt, or 0 for a direct call.
+// begins lists the attempt h as in flight, until rep.ends is called. If a pod is asked to run consecutive steps, pass how many it may run.
+// For a direct call to one step, pass 0.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u := &rep.inFlight
 	u.UnderWay = UnderWay{
@@ -188,8 +188,8 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	rep.r.eng.attempts.add(u)
 }
 
-// awaitsStore makes Engine.UnderWay show an event that was passed on in memory and now waits for the payload store. Its record is still in
-// an earlier step's log, so nothing else would show how far the event has got. rep.ends removes the entry.
+// awaitsStore lists the event in Engine.UnderWay as waiting for the payload store, until rep.ends is called. This is for an event that
+// reached its step in memory. Its record is still in an earlier step's log, so operators could not otherwise see where it is stuck.
 func (rep *reporter) awaitsStore() {
 	eng, at := rep.r.eng, rep.at
 	s, need := eng.Tables.Current().Step(at.uid), eng.Warner.StoreNeed(at.uid)

@@ -157,7 +157,8 @@ func (s *macWriter) write(p []byte) {
 	}
 }
 
-// endChunk replaces the running MAC with the MAC of the buffer.
+// endChunk adds the buffered chunk to the MAC. The buffer holds the previous MAC followed by the chunk. Afterwards it holds only the new
+// MAC.
 func (s *macWriter) endChunk() {
 	var nonce [12]byte
 	binary.BigEndian.PutUint64(nonce[:], s.number)

@@ -5,11 +5,13 @@ import (
 	"io"
 )
 
-// Meter wraps the reader for Payload.Rest, and counts bytes against the namespace's quota as they arrive. A single check before the upload
-// would miss concurrent uploads and payloads of unknown length. Close the reader once the payload is stored.
+// Meter wraps the reader of an upload (Payload.Rest), and counts bytes against the namespace's quota as they arrive. A single check before
+// the upload would miss concurrent uploads and payloads of unknown length. Close the reader once the payload is stored.
 //
-// With quotas = 2, reads fail with a QuotaError once the namespace uses over twice its quota; 0 turns this check off. A payload that is
-// itself larger than the SetQuota limit always fails. Retrying cannot help then, so that error also wraps ErrTooLarge.
+// The last argument multiplies the quota. With 2, reads fail with a QuotaError once the namespace uses over twice its quota. With 0, the
+// namespace's total is not checked.
+//
+// A single payload that is larger than the SetQuota limit can never fit. It always fails, with an error that also wraps ErrTooLarge.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }

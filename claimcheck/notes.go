@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A note is a small object that any process with access to the store can look up by name. Logs cannot serve this purpose, because
-// Kafka has no lookup by key.
+// A note is a small object that any process with access to the store can look up by name. Notes are kept here and not in the message
+// broker, because Kafka has no lookup by key.
 //
 //	note/<namespace>/<name>    version | name | expiry | text | key id | HMAC-SHA256
 //	global-note/<name>         the same; the sweepers of older releases leave it alone
@@ -25,10 +25,10 @@ const (
 
 	// NoteTTL is the default lifetime of a note.
 	NoteTTL = 24 * time.Hour
-	// maxNote is the most bytes that are read from one note. It is more than the largest record that any broker backend accepts.
+	// maxNote limits the bytes that are read from one note. It is large enough for a note to hold any record that a broker accepts.
 	maxNote = 128 << 20
-	// maxLastingNote is the size limit, in bytes, for notes that live longer than NoteTTL. Sweep does not open larger notes to read their
-	// expiry, and deletes them after NoteTTL.
+	// maxLastingNote is the size limit, in bytes, for notes that live longer than NoteTTL. A note's expiry is stored inside it, and Sweep
+	// reads only notes up to this size. It deletes larger notes after NoteTTL.
 	maxLastingNote = 16 << 10
 )
 

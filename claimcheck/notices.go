@@ -50,7 +50,7 @@ func (r *Checkroom) PutNotice(ctx context.Context, name string, text []byte) err
 	return nil
 }
 
-// Notice returns the text of a notice from any store, or ErrNotFound if no store has it.
+// Notice returns the text that PutNotice stored under name. It searches all stores, and returns ErrNotFound if none has it.
 func (r *Checkroom) Notice(ctx context.Context, name string) ([]byte, error) {
 	failed := ErrNotFound
 	for _, s := range r.storage.Load().stores {

@@ -11,7 +11,7 @@ import (
 //	src --> buffer --> next
 //	          '------> hashing
 //
-// Hashing runs in a goroutine from newParallelHasher until stop returns. A short stream is hashed inline instead. When next
+// newParallelHasher starts the hashing goroutine, and the stop method ends it. A short stream is hashed without a goroutine. Once next
 // returns io.EOF, all bytes have been hashed.
 type parallelHasher struct {
 	src     io.Reader
@@ -40,8 +40,8 @@ func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelH
 	return b
 }
 
-// next reads the next part of the payload straight into the cache buffer. When the buffer is full, the payload should be over. One more
-// read, into b.excess, shows whether the payload is longer than announced.
+// next reads the next part of the payload straight into the cache buffer, which has the payload's announced length. Once the buffer is
+// full, next tries to read one more byte into b.excess, to detect a payload that is too long.
 func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 	if b.ended {
 		b.stop()

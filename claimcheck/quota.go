@@ -11,9 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A namespace's quota limits its incoming events: ingress calls Room before it stores one. SetQuota sets the quota. By default, a namespace
-// may use as many bytes as the store still has free. Checkroom.Store ignores the quota, so that the responses of steps can still be stored.
-// It enforces a separate limit: see share.go.
+// Each namespace has a quota of payload bytes (SetQuota). By default, it may use as many bytes as the store still has free.
+//
+// Ingress checks the quota with Checkroom.Room before it accepts an event. Checkroom.Store does not check it, so the answers of steps can
+// still be stored when the quota is used up. They fall under a separate limit: see share.go.
 //
 //	every 5 s: is more in use than free? --no--> no namespace is limited
 //	                  |yes
@@ -97,8 +98,8 @@ func (r *Checkroom) Room(namespace string, length int64) error {
 	return nil
 }
 
-// RoomForAnswers checks whether the namespace may store another flow result. It returns a QuotaError once the namespace has used half of
-// its quota, because the other half is reserved for incoming events.
+// RoomForAnswers checks whether the namespace may store another answer for a sender that waits for a flow's result. It returns a QuotaError
+// once the namespace has used half of its quota. The other half is reserved for incoming events.
 func (r *Checkroom) RoomForAnswers(namespace string) error {
 	u := &r.usage
 	u.mu.Lock()
@@ -133,8 +134,10 @@ func (r *Checkroom) Exceeded() (all []*QuotaError) {
 	return all
 }
 
-// Watch measures each namespace's storage use until ctx ends, so that quotas can be enforced. A second concurrent call returns at once.
-// The alone callback reports whether there is only one namespace, which may then fill the store. It must be safe for concurrent use.
+// Watch measures each namespace's storage use until ctx ends, so that quotas can be enforced. If Watch is already running, it returns at
+// once.
+//
+// If only one namespace exists, it may fill the whole store. alone() reports whether that is so, and must be safe for concurrent use.
 func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	u := &r.usage
 	u.mu.Lock()
@@ -227,11 +230,12 @@ func addUp(ctx context.Context, s Store) (map[string]int64, error) {
 	return uses, nil
 }
 
-// reuseListing reports whether the usage from the last listing of the store is still valid. If so, it records the new limit. If not, the
-// caller lists the store again. u.changed is cleared before that listing, so that a put during the listing forces yet another one.
+// reuseListing reports whether the namespace totals from the last listing of the store are still valid. If so, it records the new limit.
+// Otherwise the caller must list the store again.
 func (u *usage) reuseListing(limit, free int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	// Clear the flag before the caller lists the store. A put during that listing sets it again, and so forces another listing.
 	changed := u.changed
 	u.changed = false
 	if u.uses == nil || changed || time.Since(u.listed) > quotaList {

@@ -9,8 +9,8 @@ import (
 	"io"
 )
 
-// OpenRanges opens a payload for reading from any offset. Each block is read completely and verified before any of its bytes are
-// returned. The reader holds one block and the trailer (32 bytes per MiB) in memory, and uses ctx for its reads.
+// OpenRanges opens a payload for reading from any offset. The reader loads BlockSize bytes at a time, and verifies them before it returns
+// any. It keeps one such block in memory, plus 32 bytes of hashes per MiB of payload. It uses ctx for its reads.
 func (r *Checkroom) OpenRanges(ctx context.Context, c Claim) (io.ReadSeekCloser, error) {
 	return r.openRanges(ctx, c)
 }
@@ -25,7 +25,8 @@ func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 		trailer, err = readTrailer(ctx, s, &c)
 	}
 	if err == nil {
-		// A claim parsed from a download link lacks the payload's SHA256. Take the hash from the end of the verified trailer.
+		// The trailer holds the hashes that are stored after the payload, and ends with the SHA-256 of the whole payload. Copy that hash
+		// into c, because a Claim that was parsed from a download link lacks it.
 		whole := [sha256.Size]byte(trailer[len(trailer)-sha256.Size:])
 		if c.SHA256 != whole && c.SHA256 != [sha256.Size]byte{} {
 			err = fmt.Errorf("%w: SHA-256 differs", ErrCorrupt)

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// readahead reads a stream and hashes it while earlier chunks are being written: reading, hashing
-// and writing a payload cost about the same each, and need not wait for one another.
+// readahead reads and hashes a stream in the background, while the caller writes out earlier chunks. Reading, hashing and writing each take
+// about the same time, so it pays to run them in parallel.
 //
 //	src --> reading --> hashing --> Read
 //	           ^                     |

@@ -86,8 +86,8 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// last runs when reading reaches the final bytes, which the caller must not get from a corrupt payload. Its first call verifies the whole
-// payload and puts those bytes in s.rest. It returns io.EOF once s.rest is empty.
+// last makes the payload's final bytes available in s.rest, but only after verifying the whole payload. A reader thus never receives a
+// corrupt payload in full. Once those bytes have been read, last returns io.EOF.
 func (s *stream) last() error {
 	if !s.done {
 		if s.err = s.finish(); s.err != nil {

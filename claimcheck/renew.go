@@ -8,9 +8,11 @@ import (
 	"time"
 )
 
-// Carry must be called before each publish of a record that contains c, even to the same channel. It returns the Claim to publish to the
-// channel named by owner, and renews the payload if less than half of its TTL is left. Ack the original record only once the publish is
-// durable. If the channel is in another namespace, Carry returns ErrOwner, and the caller must store the payload again.
+// Carry prepares c for a new record in the channel named by owner, and returns the Claim to put in that record. It renews the payload if
+// less than half of its TTL is left. Call it before every publish, even to the same channel. Ack the original record only once the new
+// record is durable.
+//
+// Namespaces never share a payload. For a channel in another namespace, Carry returns ErrOwner, and the caller must store a copy.
 func (r *Checkroom) Carry(ctx context.Context, c Claim, owner string) (Claim, error) {
 	c, err := r.carry(ctx, c, owner)
 	if err != nil {
@@ -61,8 +63,10 @@ func (r *Checkroom) putMarker(ctx context.Context, c *Claim, folder string, unti
 
 // Discard deletes a payload before it expires, and reports whether it did. It keeps the payload if a download link may still be valid.
 //
-// The caller must be sure that nobody else needs the payload: the log has only one consumer group, that group got the data and not a link,
-// and no other record or dead letter refers to it. Ack the record first, so that a crash cannot leave a record without its payload.
+// The caller must be sure that nobody else needs the payload. Only one record may refer to it, counting dead letters. That record's log
+// must have a single consumer group, whose subscriber was sent the data itself and no download link.
+//
+// Ack the record first, so that a crash cannot leave a record without its payload.
 func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	done, err := r.discard(ctx, &c)
 	if err != nil {
@@ -75,8 +79,8 @@ func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	return done, nil
 }
 
-// Erase deletes a payload immediately, even if links to it are valid. store and object come from the payload's Claim. Erase
-// reports whether the payload is known to be gone, so it returns false if the store is no longer configured.
+// Erase deletes a payload immediately, even if download links to it are still valid. Pass the Store and Object of the payload's Claim.
+// Erase returns true if the payload is now gone. If that store is no longer configured, it does nothing and returns false.
 func (r *Checkroom) Erase(ctx context.Context, namespace, store, object string) (bool, error) {
 	s, unknown := r.store(store)
 	if k, valid := parsePayload(object); unknown != nil || !valid || k.namespace != namespace {

@@ -12,8 +12,9 @@ import (
 //	answer --> block by block --> all equal --------------------> the claim we have, renewed
 //	                          '-> first that differs, the kth --> put( object[0,k), that block, the rest )
 //
-// Only the current block is kept in memory. So if a later block differs, the earlier ones are copied from the stored input. Most answers
-// differ early, and the comparison then costs only one read of the stored hashes.
+// The comparison consumes the answer, and keeps only one block in memory. If a block differs, the answer must be stored after all. The
+// blocks before it were equal, so they are copied from the stored input. Most answers differ early, and the comparison then
+// costs only one read of the stored hashes.
 
 func (p *Payload) reader() io.Reader {
 	rest := p.Rest
@@ -68,7 +69,7 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 }
 
-// comparable reports whether comparing p's bytes with the stored payload p.Same is worthwhile. It is not if their metadata differ.
+// comparable reports whether the stored payload p.Same could be reused for p, judging by metadata alone.
 func (r *Checkroom) comparable(p *Payload) bool {
 	c := p.Same
 	return c.validate() == nil && c.Store == r.storage.Load().current && c.ContentType == p.ContentType &&
@@ -85,7 +86,7 @@ func (r *Checkroom) reuse(ctx context.Context, p *Payload) (Claim, error) {
 	return c, nil
 }
 
-// resumed reads a payload from its first byte, including the bytes that the check for a duplicate has already consumed.
+// resumed reads an incoming payload from its first byte, even though Checkroom.compare has already consumed the beginning.
 type resumed struct {
 	io.Reader
 	closer func() error

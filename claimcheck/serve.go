@@ -48,7 +48,8 @@ func (r *Checkroom) serve(w http.ResponseWriter, req *http.Request) {
 	}
 	defer content.Close()
 	head(w.Header(), content.claim)
-	// Answer a request for several ranges with the whole payload, because each range would cost a block of memory.
+	// If a request asks for several ranges, send the whole payload. Each range, however short, could make us read and verify BlockSize
+	// bytes.
 	if strings.Contains(req.Header.Get("Range"), ",") {
 		req = req.Clone(req.Context())
 		req.Header.Del("Range")

@@ -1,14 +1,16 @@
 package claimcheck
 
-// Two limits keep one namespace from filling the store. Its quota (quota.go) applies only to incoming events. Its share (this file) applies
-// to every payload: a namespace may use three quarters of the space that other namespaces are not using. Notes are stored even beyond the
-// share, because runs cannot finish without them.
+// The quota (quota.go) limits only incoming events, so a namespace could still fill the store with the answers of its steps. This file adds
+// a limit on all payloads, called the namespace's share: three quarters of the space that other namespaces are not using.
+//
+// Notes (notes.go) may exceed the share, because events in progress cannot finish without them.
 
 // shareLeft returns how many more bytes a namespace may store, and how many it uses now. The caller must hold u.mu. The result is
 // meaningless while limits are off (u.alone == nil).
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	// Totals per namespace are measured only while a quota applies. Without them, count just the bytes added since the last check.
+	// Watch fills u.uses only while it enforces a quota. Otherwise we know just the bytes that the namespace has added since the last
+	// check.
 	if u.uses == nil {
 		held = max(0, u.added[namespace])
 	}

@@ -73,9 +73,11 @@ type Store interface {
 	// Delete removes an object. A missing object is not an error.
 	Delete(ctx context.Context, name string) error
 
-	// List yields, in any order, the objects whose names begin with prefix, including leftovers of interrupted Puts. Leftovers
-	// without a name are listed only for an empty prefix. Objects that are put or deleted during the listing may or may not
-	// appear. The sequence ends after an error.
+	// List yields, in any order, the objects whose names begin with prefix. Objects that are put or deleted during the listing may or may
+	// not appear. The sequence ends after an error.
+	//
+	// List also yields the data that an interrupted Put left behind. If the store does not know which name that Put was writing, it lists
+	// the data only when prefix is empty.
 	List(ctx context.Context, prefix string) iter.Seq2[Object, error]
 
 	// Close closes the store and stops its goroutines.

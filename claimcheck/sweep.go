@@ -27,16 +27,16 @@ const (
 	partialAge = 24 * time.Hour
 )
 
-// Sweep deletes, from all stores, the expired payloads that no unacked record or valid link refers to. It reads no log:
+// Sweep deletes, from all stores, the expired payloads that no unacked record or valid download link refers to. It does not read the
+// records to find out. It relies on the rule that a payload has at least half of its TTL left whenever a record for it is published:
 //
 //	put, or renewed         published at the latest     expires
 //	-----|----------------------------|--------------------|-------> time
 //	     '-- at least half of its time remains: else it --'
 //	         is renewed first, see Carry
 //
-// So a record can only refer to payloads that had not yet expired when it was stored. A payload is therefore unused if it expired before
-// its namespace's oldest unacked record was stored. A stuck record blocks the deletion of payloads that expire later, but only in its own
-// namespace.
+// For example, a payload that expired at 10:00 can only appear in records from before 10:00. If the namespace's oldest unacked record is
+// from 11:00, the payload is unused. A stuck record thus keeps all payloads that expire after it was stored, but only in its own namespace.
 //
 // The order of these steps makes Sweep safe to run concurrently with publishers and other sweepers:
 //
@@ -87,8 +87,8 @@ func (w *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// To bound memory, split the expired payloads into batches by a hash of their name. Taking one page of the listing at a time would not
-	// work: listings are unordered, and expired payloads that are still in use would come up again and again.
+	// To bound memory, handle the expired payloads in batches, chosen by a hash of their name. Listings are unordered, so we cannot resume
+	// one. Nor can we take the first few names each time: payloads that are still in use would come up again and again.
 	parts := uint64(n+sweepBatch-1) / sweepBatch
 	for part := range parts {
 		if err := w.part(ctx, part, parts); err != nil {
@@ -98,8 +98,8 @@ func (w *sweep) run(ctx context.Context) error {
 	return errors.Join(w.markers(ctx), w.unknown)
 }
 
-// over reports whether an object with the given expiry may be deleted. Being expired is not enough: any record that was stored before the
-// expiry may refer to the object, so all such records of the namespace must have been acked.
+// over reports whether an object that expires at the given time may be deleted. Records that were stored before that time may still refer
+// to the object. So the time must have passed, and the namespace must have no unacked record that old.
 func (w *sweep) over(ctx context.Context, namespace string, until time.Time) bool {
 	if !w.r.over(until) {
 		return false
@@ -176,7 +176,8 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 	return w.delete(ctx, candidates)
 }
 
-// extend reads the markers in folder, which record renewals or download links. It moves each candidate's expiry to its latest marker's.
+// extend postpones the expiry of candidates that were renewed or have a download link. Each renewal or link has left an empty marker object
+// in folder, with the new expiry in its name. The latest expiry wins.
 func (w *sweep) extend(ctx context.Context, folder string, candidates map[key]candidate) error {
 	for o, err := range w.s.List(ctx, folder) {
 		if err != nil {
@@ -207,8 +208,8 @@ func (w *sweep) delete(ctx context.Context, candidates map[key]candidate) error 
 	return nil
 }
 
-// markers deletes the expired markers (empty objects that extend a payload's life). As with payloads, it first checks that all records
-// stored before the expiry have been acked, because they may still need the payload.
+// markers deletes expired markers, the empty objects that extend a payload's life. A marker stays while an unacked record may still need
+// its payload: see sweep.over.
 func (w *sweep) markers(ctx context.Context) error {
 	for _, folder := range []string{renewals, links} {
 		for o, err := range w.s.List(ctx, folder) {

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A sender is usually faster than the store. Buffering the payload locally lets this process compute the claim and read the
-// payload before the put has finished:
+// A sender usually uploads faster than the store can write. So we buffer the payload locally. This process can then hash the payload and
+// start to use it before Store.Put has finished:
 //
 //	sender --> hash --> cache or spool --> Store.Put
 //	                          '----------> Checkroom.Open, Upload.Open
@@ -31,11 +31,11 @@ type Upload struct {
 // Uploads may use only 1/uploadShare of the temporary disk space (disk.Spool), so that slow senders cannot take all of it.
 const uploadShare = 2
 
-// Begin is like Store, but may return while the payload is still being written to the store. It then returns an Upload, on which the caller
-// must call End and Release. Payload.Same is ignored.
+// Begin is like Store, but may return while the payload is still being written, so that the event's first step can start early. It then
+// returns an Upload, on which the caller must call End and Release. Payload.Same is ignored.
 //
-// While the store is failing, Begin never returns early. Otherwise each retry by the sender would start work on an event that is then
-// refused.
+// While the store is failing, Begin waits for the write. Otherwise the first step would run for an event that we then reject, and would run
+// again each time the sender retries.
 func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
 	u := &Upload{checkroom: r, done: make(chan struct{})}

@@ -15,9 +15,10 @@
 //	 channel.PodResult: completed | stopped at step k | lost | not run (call the steps directly)
 //
 // The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its sidecar, and
-// stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. It does the same for a
-// single step, where a sidecar would only add a request. There are two exceptions: an event that a busy pod gave back in the middle of a
-// chain, and a step that a [Pod.StandIn] hosts.
+// stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses.
+//
+// A single step is normally called directly too, because a sidecar would only add a request. It goes through a sidecar only to continue a
+// chain that another pod could not finish, or to avoid starting a Service that is scaled to zero (see [Pod.StandIn]).
 //
 // # Goroutines
 //

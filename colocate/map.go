@@ -21,8 +21,10 @@ type Map struct {
 type Service struct {
 	// Name is "namespace/name".
 	Name string
-	// Hosts lists the hosts that mean this Service in a subscriber URL, as host:port (no port for 80). A host that two Services list is
-	// ignored. An entry may end in a step's name: with "host/resize", the URL http://host/resize/small calls that step at /small.
+	// Hosts lists the names by which subscriber URLs refer to this Service, as host:port (no port for 80). If two Services list the same
+	// host, it is ignored.
+	//
+	// An entry may also name a step, as in "host/resize". The URL http://host/resize/small then means the path /small of step "resize".
 	Hosts []string
 }
 
@@ -46,8 +48,9 @@ type Pod struct {
 	// OnDemand marks a workload that scales to zero, such as a Knative Service. A handshake would start it up, so the handshake is put off
 	// until there is a chain to run. A single Pod value stands for all the workload's pods, and they all report the same UID.
 	OnDemand bool
-	// StandIn marks an OnDemand workload that runs copies of steps, so that the original Services can stay scaled to zero. Calling a step
-	// directly would wake its original. So events wait for this workload's first handshake, and use it even for a single step.
+	// StandIn marks an OnDemand workload that runs steps on behalf of their own Knative Services, so that those can stay scaled to zero.
+	// Calling such a step at its own address would start its Service. To avoid that, events wait for the stand-in's first handshake, and go
+	// through its sidecar even for a single step.
 	StandIn bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16

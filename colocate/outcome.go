@@ -60,7 +60,8 @@ func (a *attempt) read(got *egress.Result) {
 	}
 }
 
-// ordered validates the route that the sidecar reports in Outcome.Order: the steps that ran, then the step where it stopped early, if any.
+// ordered reports whether the sidecar's Outcome.Order is valid. It must have an entry for each step that ran, and one more if the chain
+// stopped early.
 func (a *attempt) ordered() bool {
 	o := &a.outcome
 	want := len(o.Ran)
@@ -73,8 +74,7 @@ func (a *attempt) ordered() bool {
 	return len(o.Order) == want && o.Order[0] == 0 && int(slices.Max(o.Order)) < a.n
 }
 
-// order returns the steps that the sidecar chose to run, in order. If the chain stopped early, the step where it stopped comes last. It
-// returns nil if the sidecar had no choice, because the order is fixed.
+// order converts the step indexes in Outcome.Order to Subscriptions. It returns nil for a chain whose steps always run in the same order.
 func (a *attempt) order() []*channel.Subscription {
 	if !a.plan.chooses {
 		return nil
@@ -183,7 +183,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent fills in res.Event if steps ran but the sidecar returned no event. A sidecar does not echo the event that we sent it.
+// withRequestEvent falls back to the event that we sent, if the sidecar stopped after some steps and returned no event.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
@@ -191,8 +191,8 @@ func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	return res
 }
 
-// tryAnotherPod reports whether to retry the stopped step in another pod. A step that was not listening is always retried. A step that
-// exited during the call is retried only once, because the event may crash it in every pod.
+// tryAnotherPod reports whether the chain stopped because a step is down, and should continue in another pod. If the step never got the
+// event, we always retry. If the step exited during the call, we retry only once, because the event may crash the step in every pod.
 func (a *attempt) tryAnotherPod() bool {
 	switch o := &a.outcome; {
 	case o.Away():
@@ -204,8 +204,8 @@ func (a *attempt) tryAnotherPod() bool {
 	return true
 }
 
-// onlyAnswerUnusable reports whether the last step returned 2xx with an invalid body that nobody needs. That is a success, but older
-// sidecars report it as a failure.
+// onlyAnswerUnusable detects a success that older sidecars report as a failure. The last step answered 2xx with an invalid event, but its
+// answer would have been discarded anyway.
 func (a *attempt) onlyAnswerUnusable() bool {
 	o := &a.outcome
 	return o.Reason == wire.Status && o.Seen.Status >= 200 && o.Seen.Status <= 299 && !a.plan.chooses && !a.run.WantsAnswer &&

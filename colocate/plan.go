@@ -40,12 +40,12 @@ type call struct {
 	key     wire.KeyStep
 }
 
-// run is a list of steps for one request to a sidecar, with the pods that host all of them. In a fixed chain, these are the first few
-// steps. With a Broker's Triggers, each answer selects the next step, so they are the first step plus any in the pod that might follow.
+// run is a list of steps that can go into one request to a sidecar, together with the pods that host them all. For a Sequence, the list is
+// the chain's first few steps. For a Broker, it is the first step plus the Triggers in the same pod that an answer might match.
 type run struct {
 	calls []call
 	set   *set
-	// holders[i] is the set of pods that could take over an event if its pod is too busy to run calls[i].
+	// holders[i] is the set of pods in which an event can continue, if step calls[i] is too busy in the current pod.
 	holders   []*set
 	keys      []string // keys[n-1] finds the cached, signed routing slip of the first n calls
 	httpLinks bool     // whether a step needs wire.Handshake.HTTPLinks
@@ -107,7 +107,7 @@ func (l *plan) findRuns(x *index) {
 	slices.SortStableFunc(l.runs, func(a, b run) int { return len(b.calls) - len(a.calls) })
 }
 
-// in returns the steps of the plan that pod d hosts. If their order is fixed, it stops at the first step that d lacks.
+// in returns the plan's steps that pod d can run. A Sequence cannot skip a step, so its list ends at the first step that d does not host.
 func (l *plan) in(d *pod) (calls []call) {
 	for i := range l.calls {
 		if _, ok := d.ports[l.calls[i].service]; ok {
@@ -127,8 +127,8 @@ func servicesOf(calls []call) []string {
 	return services
 }
 
-// resolve fills l.calls with the chain's steps, and stops at the first that no sidecar can call. If it reaches the end, it also adds the
-// steps that an answer may trigger next (c.Followers), skipping those that no sidecar can call.
+// resolve fills l.calls with the steps that sidecars can call. The steps in c.Steps run in order, so the list ends at the first that cannot
+// be called. c.Followers are the Triggers that an answer may match afterwards. They are independent, so any of them can be left out.
 func (l *plan) resolve(x *index, c *channel.Chain) {
 	for _, s := range c.Steps {
 		resolved, ok := l.call(x, c.StepOf(s))
@@ -181,8 +181,8 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip builds the routing slip, which tells pod d's sidecar which steps to call. It includes the steps' bearer tokens. The slip can still
-// be cached, because the tokens outlive the cache entry.
+// slip builds the routing slip, which tells pod d's sidecar which steps to call. The slip contains the steps' bearer tokens. Caching it is
+// safe, because the cache entry expires before the tokens do.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -210,8 +210,8 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 // errToken means that a step's token is currently unavailable.
 var errToken = errors.New("no token")
 
-// header returns the signed routing slip for the first n steps of r, from the signer's cache if possible. The sidecar normally discards the
-// last step's answer if that step has no reply destination. Set wantsAnswer to get the answer anyway.
+// header returns the signed routing slip for r.calls[:n], from the cache if possible. If the last step has no reply destination, the slip
+// tells the sidecar to discard its answer, unless wantsAnswer is set.
 func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wantsAnswer bool) (header string, err error) {
 	key := wire.Key{Pod: uid, Chain: r.keys[n-1]}
 	if wantsAnswer {
@@ -230,8 +230,8 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns how long the calls can take in the worst case. The sidecar starts no new call once the budget is used up, so the total
-// is at most the budget plus the longest timeout.
+// timeoutOf returns how long the calls can take in the worst case. The sidecar starts no new call once it has run for the given budget
+// (wire.Limits.Budget). But the call in progress may still take its full timeout.
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {
@@ -241,8 +241,9 @@ func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	return min(sum, budget+longest, wire.MaxTimeout)
 }
 
-// With a Broker's Triggers, we cannot know in advance how many steps a pod will run. If it runs only one, a direct call is faster. So after
-// aloneRuns such requests in a row, we bypass the sidecar. One in tryAgain events still uses it, to notice when chains get longer.
+// With a Broker's Triggers, we cannot know in advance how many steps a sidecar will run. If it runs only one, a direct call is faster.
+// aloneRuns is the number of one-step requests in a row after which we bypass the sidecar. To notice when chains get longer again, we still
+// send it a fraction of the events: 1/tryAgain.
 const (
 	aloneRuns = 16
 	tryAgain  = 64
@@ -253,7 +254,7 @@ func (l *plan) leavesPod() bool {
 	return l.chooses && l.standIn == nil && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
 
-// learn records how many steps a request to a sidecar ran. After many one-step requests in a row, leavesPod bypasses the sidecar.
+// learn counts the consecutive requests in which the sidecar ran only one step. See aloneRuns.
 func (l *plan) learn(ran int) {
 	switch {
 	case !l.chooses:

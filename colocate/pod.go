@@ -27,7 +27,7 @@ const (
 	handshakePause    = 250 * time.Millisecond
 	handshakePauseMax = 5 * time.Second
 	handshakesAtOnce  = 32
-	// onDemand is how long the handshake with an OnDemand pod is retried. The pod may have to start first.
+	// onDemand is how long we keep trying the handshake with a workload that scales to zero. It allows for a cold start.
 	onDemand = time.Minute
 	// askAgainAfter is the pause between handshakes with a sidecar that lacks a required feature.
 	askAgainAfter = 10 * time.Second
@@ -130,8 +130,8 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 	}
 }
 
-// askInTurn makes one handshake, waiting first if too many are in progress. StandIn pods do not count towards that limit: their handshake
-// lasts as long as a cold start, and would block other pods.
+// askInTurn is like ask, but limits the number of concurrent handshakes. A Pod.StandIn workload is exempt: it may be scaled to zero, and
+// waiting for it to start would hold up the handshakes with other pods.
 func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, error) {
 	if p.StandIn {
 		return h.ask(ctx, p, onDemand)
@@ -145,7 +145,7 @@ func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, er
 	}
 }
 
-// ask makes one handshake.
+// ask fetches and checks the handshake, in which p's sidecar describes itself. It does not retry.
 func (h *handshaker) ask(ctx context.Context, p *pod, timeout time.Duration) (*wire.Handshake, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -197,8 +197,8 @@ func (p *pod) stop() {
 	}
 }
 
-// wakeOnDemand starts handshakes with the scaled-to-zero pods that the plan could use, which makes them scale up. A pod is worth waking
-// only if it can run at least two of the steps, or is a StandIn.
+// wakeOnDemand starts up the scaled-to-zero workloads that the plan could use, by sending them a handshake request. It skips a workload
+// that hosts only one of the steps, because we would call that step directly. Pod.StandIn explains the exception.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
 		if len(l.in(d)) < 2 && !d.StandIn {

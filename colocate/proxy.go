@@ -9,18 +9,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// An HTTP proxy, such as a service mesh's, forwards only a chain's first heartbeat (102 Processing). While a long chain runs
-// behind a proxy, the dispatcher therefore checks liveness with handshakes, which all sidecar versions answer.
+// While a chain runs, the sidecar sends heartbeats (102 Processing) to show that it is alive. An HTTP proxy, as in a service mesh, forwards
+// only the first. So behind a proxy, the dispatcher polls the handshake endpoint as a liveness check. All sidecar versions serve it.
 
 // errSilent ends a chain whose sidecar has stopped answering handshakes.
 var errSilent = errors.New("no sign of life: the sidecar answers no handshake")
 
-// viaProxy reports whether a handshake response came through an HTTP proxy. A sidecar sends neither Date nor Server, and a proxy
-// must add Date (RFC 9110, 6.6.1).
+// viaProxy reports whether a sidecar's response came through an HTTP proxy. Sidecars never set the Date or Server header, so either must
+// come from a proxy. Proxies are required to add a missing Date (RFC 9110, 6.6.1).
 func viaProxy(h http.Header) bool { return h.Get("Date") != "" || h.Get("Server") != "" }
 
-// whileAlive detects a dead sidecar by polling it with handshakes. The returned context is cancelled after p.quiet without an answer. Call
-// stop to cancel the context and wait for polling to end. Polling starts late, so a short chain needs no goroutine.
+// whileAlive polls d's sidecar, and cancels the returned context if the sidecar does not answer for the duration p.quiet. The first poll
+// comes after a third of that time, so a short chain starts no goroutine. Call stop to cancel the context and wait for polling to end.
 func (p *Pods) whileAlive(ctx context.Context, d *pod) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	every, asked := p.quiet/3, make(chan struct{})

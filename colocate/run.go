@@ -19,8 +19,8 @@ const (
 	defaultQuiet = 30 * time.Second
 	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// Run tries at most maxTries pods in a row, and waits at most defaultMaxWait for a free slot. After that, the engine calls the steps
-	// directly. The count of tries restarts when a freed slot wakes Run.
+	// When Run exceeds one of these limits, it gives up, and the engine calls the steps directly. defaultMaxWait limits the time spent
+	// waiting for busy pods. maxTries limits the requests to pods, counted anew whenever Run is woken because a pod has capacity again.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
@@ -163,8 +163,8 @@ func (a *attempt) choose() bool {
 	return false
 }
 
-// take selects r's steps for this attempt. It sets how many are sent to the sidecar (a.n), and how many it may run (a.maxSteps). A sidecar
-// that chooses the route may be sent more steps than it may run.
+// take makes this attempt use the steps in r.calls. It sets how many of them the request lists (a.n), and how many may run (a.maxSteps).
+// The two can differ for a Broker, where the request lists candidate Triggers and the sidecar picks among them.
 func (a *attempt) take(r *run) {
 	a.steps, a.n = r, len(r.calls)
 	if !a.plan.chooses {
@@ -238,8 +238,8 @@ func (a *attempt) send(ctx context.Context) egress.Result {
 	a.request.Quiet = a.pods.quiet
 	switch {
 	case a.pod.OnDemand:
-		// Knative Serving forwards only the sidecar's first heartbeat, so do not expect more. We still notice if the pod dies, because
-		// Serving then answers the request itself.
+		// We normally give up on a sidecar whose heartbeats stop. But Knative Serving forwards only the first heartbeat, so allow silence
+		// for the whole timeout. If the pod dies, we still notice, because Serving then answers the request itself.
 		a.request.Quiet = timeout
 	case a.pod.proxied.Load():
 		a.request.Quiet = timeout

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A pod that answers "busy" is skipped for a while. If that leaves no pod, Run waits in a queue. When a chain from this process ends, it
-// wakes the first waiter that can use its pod. We cannot see other processes' chains end, so waiters also retry on a timer.
+// A pod that answers "busy" is skipped for a while. If all pods are busy, Run waits in a queue. Whenever one of our requests to a pod ends,
+// we wake the first waiter that can use that pod. We do not see the requests of other dispatchers end, so waiters also retry on a timer.
 
 // pollInterval is the default wait before retrying a busy pod. It applies if the balancer does not say how long to wait.
 const pollInterval = 20 * time.Millisecond
@@ -36,7 +36,7 @@ func (p *Pods) chainEnded(d *pod) {
 	d.vacated.Add(1)
 }
 
-// resume tells the balancer that pod d is no longer busy, so that this attempt can pick it. It returns false if d lacks the needed steps.
+// resume reports whether pod d hosts the steps that this attempt needs. If so, it tells the balancer to stop skipping d as busy.
 func (a *attempt) resume(d *pod) (found bool) {
 	for i := range a.plan.runs {
 		if r := &a.plan.runs[i]; len(r.calls) >= a.minSteps && (*r.set.holders.Load())[d.ID] == d {
@@ -47,8 +47,9 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait blocks until a busy pod may have a free slot, and reports whether to try again. It returns false at once for an event that another
-// pod gave back in the middle of a chain, because writing that event to the log is faster than waiting.
+// wait blocks until a busy pod may have capacity again, and reports whether to retry.
+//
+// An event that has already left a pod in mid-chain (a.run.Spilled) does not wait. It is faster to let the engine write it to the broker.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
@@ -81,7 +82,8 @@ func (a *attempt) wait(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// nextFree returns the time until the first of the attempt's busy pods may be tried again, or 0 if none is backing off.
+// nextFree returns how soon a pod that answered "busy" may be tried again, or 0 if there is none. Only pods that this attempt can use
+// count.
 func (a *attempt) nextFree() (soonest time.Duration) {
 	for _, r := range a.plan.runs {
 		if d := r.set.NextFree(); len(r.calls) >= a.minSteps && d > 0 && (soonest == 0 || d < soonest) {
@@ -91,8 +93,10 @@ func (a *attempt) nextFree() (soonest time.Duration) {
 	return soonest
 }
 
-// enqueue adds the attempt to the queue for free slots, at the front if it has waited before. If a slot was freed since its last try, no
-// wake-up would come for that slot. enqueue then returns false instead, and the caller should retry at once.
+// enqueue adds the attempt to the queue of those waiting for a busy pod. An attempt that has waited before goes to the front.
+//
+// A pod may have become free since the attempt's last try, and then no wake-up would follow. In that case enqueue returns false without
+// queueing, and the caller should retry at once.
 func (a *attempt) enqueue(full *pod, first bool) bool {
 	w := &a.pods.waiting
 	w.mu.Lock()
@@ -100,7 +104,8 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	// We were woken for a free slot in this pod. Then a stale "busy" answer arrived and made the balancer skip the pod. Retry at once.
+	// We were woken because this pod had a free slot. Before we could pick it, a late "busy" answer to another request made the balancer
+	// skip the pod again. Undo that, and retry.
 	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):

@@ -5,8 +5,9 @@
 //	                 -- Open -> entry, then chunk by chunk: the next message of the object's subject
 //	                 -- List -> entries; then chunks that have none
 //
-// All objects share one stream, so their chunks can interleave. To find chunk k, a range read jumps k messages past the first chunk and
-// creates a consumer there. The consumer reports how many of the object's chunks remain, which shows how much further to jump.
+// All objects share one stream, so their chunks can interleave, and a range read has to search for the chunk that it needs. To find chunk
+// 10, it creates a consumer 10 messages past the object's first chunk. The consumer reports how many of the object's chunks remain, which
+// shows how much further to jump.
 //
 // List reads the entries of all objects whatever the prefix, because JetStream indexes them only by their encoded names.
 // Deduplication notes, which can number in the millions, are therefore not stored as objects: see once.go.

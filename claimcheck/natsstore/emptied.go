@@ -18,8 +18,9 @@ const (
 )
 
 // recreateIfEmptied recreates a missing bucket, but only if the NATS server has lost all its data. It returns nil if the bucket now exists.
-// If other old streams survived, the server may just have skipped a damaged bucket at startup. An operator could still restore that bucket,
-// so the function returns an error instead.
+//
+// If the server still has streams from before the bucket vanished, it may just have skipped a damaged bucket at startup. An operator could
+// still restore that bucket, so we return an error and create nothing.
 func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -10,15 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// The store may hold millions of tiny notes that detect duplicates (see claimcheck.IsOnceNote). As NATS objects, they would need two
-// subjects each and slow down every listing. So each is stored as a plain stream message.
+// To recognize duplicate events, Sidestep may store millions of tiny objects (see claimcheck.IsOnceNote). A NATS object needs two subjects,
+// for its data and its metadata, and each object slows down every listing. So this file stores them as plain stream messages.
 
 // isMessage reports whether name is stored as a plain message instead of a NATS object. The name becomes part of the message's subject, so
 // it must not contain dots, which could make the subject invalid.
 func isMessage(name string) bool { return claimcheck.IsOnceNote(name) && !strings.Contains(name, ".") }
 
-// messageSubject returns the subject of a note that is stored as a plain message. The extra "once." token keeps it from matching the
-// wildcard for chunks, so List does not mistake it for an unfinished upload.
+// messageSubject returns the subject for an object that is stored as a plain message. List searches the subjects s.chunks("*") for
+// unfinished uploads. "*" matches only one token, so the extra "once." keeps these messages out of that search.
 func (s *store) messageSubject(name string) string { return s.chunks("once." + name) }
 
 func (s *store) putMessage(ctx context.Context, name string, r io.Reader) error {

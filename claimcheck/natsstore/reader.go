@@ -138,8 +138,8 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek moves the reader to chunk k of n without downloading the chunks in between. If it only reaches an earlier chunk, reads discard the
-// extra bytes. The entry argument is the stream sequence of the object's metadata message.
+// seek moves the reader to chunk k of the object's n chunks, without downloading the chunks before it. The search may give up at an earlier
+// chunk, and reads then discard the bytes in between. The last argument is the stream sequence of the object's metadata message.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {

@@ -16,12 +16,14 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// If a scan's consumer stops early, the scan fetches scanAlone messages one by one from the stream's leader, then tries a new consumer.
+	// scanAlone is how many messages a scan fetches one by one from the stream's leader, after its JetStream consumer has failed to deliver
+	// them. The scan then tries a new consumer.
 	scanAlone = 256
 )
 
-// scan reads the messages of some subjects in order, and passes each to its show callback. It reads through a consumer, which is fast but
-// may run on a lagging replica. So it asks the stream's leader where the messages end, and for any that the consumer did not deliver.
+// scan reads the messages of some subjects in order, and calls show for each. It uses a JetStream consumer, which is fast. But a consumer
+// may run on a replica that lacks the newest messages. So the scan first asks the stream's leader for the last sequence number, and fetches
+// from the leader whatever the consumer does not deliver.
 type scan struct {
 	s        *store
 	subjects string
@@ -64,8 +66,8 @@ func (c *scan) take(m *message) error {
 	return c.show(m)
 }
 
-// fromConsumer creates a consumer and reads as many messages as it can. If the consumer stops, fails or skips a message, it returns nil,
-// and the caller fetches the next messages from the stream's leader.
+// fromConsumer creates a consumer and reads as many messages as it can. A consumer that stops, fails or skips a message is not an error:
+// the caller then fetches the next messages from the stream's leader.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()

@@ -41,9 +41,9 @@ type Config struct {
 const (
 	// smallChunk is well below a server's default message limit of 1 MiB.
 	smallChunk = 256 << 10
-	// largeChunk is used with servers that accept larger messages, such as Sidestep's bundled store. That server syncs each
-	// message to disk, and a sync takes longer than writing 256 KiB, so fewer chunks are faster. A 1 MiB payload and its trailer
-	// fit into one large chunk.
+	// largeChunk is used if the server accepts messages this large, as Sidestep's bundled server does. That server syncs each message to
+	// disk, which takes longer than writing 256 KiB, so fewer chunks are faster. The extra KiB lets one chunk hold a 1 MiB payload and the
+	// hashes that are stored after it.
 	largeChunk = 1<<20 + 1<<10
 )
 

@@ -259,7 +259,8 @@ func (s *store) replace(ctx context.Context, subject string, data []byte, mustBe
 	return fault(err)
 }
 
-// JetStream rejects a conditional publish with these codes if the subject has a message, or a message is still being replicated.
+// A publish can require that its subject has no message yet. JetStream rejects it with one of these codes if a message exists, or is still
+// being replicated.
 const (
 	codeWrongLastSequence = 10071
 	codeEntryInFlight     = 10164

@@ -16,8 +16,8 @@ type Outlier struct {
 	ConsecutiveFailures int
 	// Interval is how often success rates are compared; 10s if zero.
 	Interval time.Duration
-	// Success rates are compared only if at least MinReplicas replicas (5 if zero) have each finished at least MinRequests chains
-	// (100 if zero) in the interval.
+	// Comparing success rates needs enough data: at least MinReplicas replicas must each have finished MinRequests chains in the interval.
+	// The defaults are 5 replicas and 100 chains.
 	MinRequests, MinReplicas int
 	// Deviations is how many standard deviations below the mean a replica's success rate must be for it to be ejected; 1.9 if
 	// zero, disabled if negative.
@@ -26,8 +26,9 @@ type Outlier struct {
 	// defaults are 30s and 5min.
 	BaseTime, MaxTime time.Duration
 	// MaxShare is the largest fraction of a set's replicas that may be ejected at once; 0.5 if zero. The last replica is never ejected.
-	// Removing healthy replicas can push the fraction above MaxShare. All ejected replicas are then used again, because when so many fail,
-	// the fault is more likely in the network.
+	//
+	// The fraction can still exceed MaxShare if healthy replicas leave the set, as in a scale-down. Ejections are then ignored: when so
+	// many replicas fail, the network is the more likely cause.
 	MaxShare float64
 }
 
@@ -154,8 +155,8 @@ func spread(vs []float64) (mean, deviation float64) {
 	return mean, math.Sqrt(deviation)
 }
 
-// panics reports whether so many replicas are ejected that they must be used anyway (Envoy's "panic mode"). That can happen after the set
-// shrinks.
+// panics reports whether more replicas are ejected than Outlier.MaxShare allows, which happens if healthy replicas leave the set. Ejected
+// replicas are then used anyway. Envoy calls this "panic mode".
 func (s *Set) panics(st *state, now time.Duration) bool {
 	if s.sweep.ejected.Load() <= int64(now) {
 		return false

@@ -28,7 +28,7 @@ type pod struct {
 	rated   time.Duration
 }
 
-// A pod's call rate is a moving average. A past call's weight in it shrinks by a factor of e every rateFades.
+// rateFades is the time constant of the moving average of a pod's calls per second. A call this old counts 37% (1/e) as much as a new one.
 const rateFades = 10 * time.Second
 
 func (p *pod) rateAt(now time.Duration) float64 {
@@ -64,7 +64,7 @@ func (p *pod) learn(now, elapsed time.Duration, o *Outcome) {
 	p.seen.Store(int64(now))
 }
 
-// store saves a copy of a step's load. Once MaxSteps steps are known, it ignores new names: a pod's steps do not change.
+// store saves a copy of a step's load. It tracks at most MaxSteps steps. Entries are never evicted, because a pod's steps do not change.
 func (p *pod) store(s *Load) {
 	if old := p.step(s.Step); old != nil {
 		name := old.Step

@@ -41,8 +41,8 @@ type Load struct {
 	ServiceTime time.Duration
 }
 
-// Parts of our metric names, sidestep.elapsed and sidestep.<step>.<field>. ORCA, the load report format, has no standard fields
-// for these metrics, so they go into its "named_metrics".
+// Our metrics are named sidestep.elapsed and sidestep.<step>.<field>. Load reports use the ORCA format, which puts such custom metrics
+// under "named_metrics".
 const (
 	namedMetrics = "named_metrics."
 	ours         = "sidestep."

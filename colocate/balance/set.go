@@ -15,8 +15,8 @@ type Replica struct {
 	Zone string
 	// Weight is the pod's share of the work relative to the other members; 1 if not positive.
 	Weight int
-	// Steps is needed if the pod's load reports use other step names than the caller does. It maps the names passed to SpillAfter and
-	// HandOff to the reported names. Unlisted names are used as they are. The map must not change.
+	// Steps translates step names, from those that the caller passes to SpillAfter and HandOff to those in the pod's load reports. A step
+	// with the same name in both needs no entry. The map must not be modified.
 	Steps map[string]string
 }
 

@@ -64,8 +64,8 @@ func (t *tier) scan(i int, q *query) *member {
 	return nil
 }
 
-// leastRequest compares two random replicas, and returns the one with less load for its weight. If that one is busy, it compares more. It
-// does not simply take the least loaded of all, because every process would then choose the same replica.
+// leastRequest compares two random replicas, and prefers the lower load relative to weight. It looks further only if the winner is busy.
+// Always taking the least loaded of all would make every process choose the same replica.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
 	if m != nil && q.allowed != nil {
@@ -78,9 +78,9 @@ func (t *tier) leastRequest(q *query) *member {
 	return first
 }
 
-// leastOfAll double-checks the chosen replica m when there are no load reports to show whether it has a free slot. If we have no calls in
-// flight to m, it returns m. Otherwise it returns the replica with the least load for its weight. The search starts at a random index, so
-// that processes break ties differently.
+// leastOfAll looks for a better replica than m, among replicas that send no load reports. If we have calls in flight to m, it may be full,
+// so we take the replica with the lowest load relative to weight. The search starts at a random index, so that processes break ties
+// differently.
 func (t *tier) leastOfAll(m *member, q *query) *member {
 	if m.own.Load() == 0 {
 		return m
@@ -117,7 +117,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	return a.member
 }
 
-// from searches from index i, wrapping around, and returns the first candidate that q allows, or nil. It skips the "except" candidate.
+// from returns the first candidate that may be picked and is not "except", or nil. It searches all n candidates, starting at index i.
 func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	for k := range n {
 		if c := &t.candidates[(i+k)%n]; c != except && q.allows(c.member) {

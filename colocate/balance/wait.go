@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A pod's load report counts for less as it ages. The shorter the pod's chains, the sooner the report is out of date. So the time constant
-// of the decay is fadesAfter times the average chain duration, clamped to [minFade, maxFade].
+// A pod's load report is trusted less as it ages: its weight is exp(-age/T). Load changes faster in a pod whose chains are short. So T is
+// the average chain duration multiplied by fadesAfter, and clamped to [minFade, maxFade].
 const (
 	fadesAfter = 10
 	minFade    = 10 * time.Millisecond
@@ -49,7 +49,7 @@ func (p *pod) expect(s *Load, now time.Duration) float64 {
 	return max(0, backlog+1-float64(s.Limit)) * service / float64(s.Limit)
 }
 
-// delay estimates the seconds that a chain would lose in this pod: the wait for a slot plus the network round trip.
+// delay estimates the latency, in seconds, that this pod adds to a request: the time in its queue plus the network round trip.
 func (p *pod) delay(now time.Duration) float64 {
 	wait := p.waitSeconds("", now)
 	p.mu.Lock()
@@ -57,17 +57,15 @@ func (p *pod) delay(now time.Duration) float64 {
 	return wait + p.link.roundTrip
 }
 
-// An event moves to another pod only if the time saved exceeds a safety margin. That margin is at most maxMarginTransfers times the time to
-// transfer the payload out of one pod and into the other.
+// maxMarginTransfers caps the safety margin that SpillAfter adds to the cost of moving an event to another pod. The cap is a multiple of
+// the time to transfer the payload between the two pods.
 const maxMarginTransfers = 4
 
-// SpillAfter tells a pod how long to let an event wait for a busy step, before it gives the event back to the dispatcher.
+// SpillAfter returns how long a pod should let an event wait for a busy step. After that time the pod returns the event to the dispatcher,
+// which can move it to another replica.
 //
-// It returns 0 if moving the event to another replica would be clearly faster than waiting. Moving costs two transfers of the payload, plus
-// the wait at the other replica. A safety margin is added to that cost, because transfers use bandwidth and waits are only estimates. The
-// margin grows with the payload, and at most doubles the cost.
-//
-// Otherwise it returns limit. In simulations, shorter or variable waits made events change pods needlessly when all pods were equally busy.
+// The result is 0 if moving would be clearly faster than waiting, and otherwise the given limit. In simulations, values in between made
+// events change pods needlessly when all pods were equally busy.
 func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duration, exclude ...string) time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	here := st.all.find(replica)
@@ -79,6 +77,8 @@ func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duratio
 	if other == nil {
 		return limit
 	}
+	// Moving costs two transfers of the payload, plus the wait at the other replica. Add a safety margin, because transfers use bandwidth
+	// and waits are only estimates. The margin grows with the payload, and at most doubles the cost.
 	out, in := here.transfer(payload), other.transfer(payload)
 	handOver := out + there
 	if here.waitSeconds(here.reported(step), now) > handOver+min(handOver, maxMarginTransfers*(out+in)) {
@@ -130,7 +130,8 @@ func (m *member) reported(step string) string {
 	return step
 }
 
-// arrival estimates the seconds until a payload that is sent now would get a slot at the given step.
+// arrival estimates how soon, in seconds, this replica could start the given step for an event that is sent now. The payload size is in
+// bytes.
 func (m *member) arrival(step string, payload int64, now time.Duration) float64 {
 	wait := m.waitSeconds(m.reported(step), now)
 	p := m.pod

@@ -175,7 +175,7 @@ func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	return 0
 }
 
-// risk returns how much work would have to be redone if the pod died now: the chain's running time, minus data transfers.
+// risk returns how much processing time would be lost if the pod died now. Time spent transferring event data does not count.
 func (c *chain) risk(now time.Time) time.Duration {
 	return now.Sub(c.began) - c.reading - c.outcome.Moved
 }
@@ -186,8 +186,8 @@ func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 
-// away records in the outcome that the step is not listening or the pod is stopping. It returns wire.Overload, because that reason makes
-// the dispatcher try another pod.
+// away records that this pod cannot run the step: the step is not listening, or the pod is stopping. It returns wire.Overload although
+// nothing is overloaded, because dispatchers of every version react to that by trying another pod.
 func (c *chain) away(why error) wire.Reason {
 	c.outcome.Seen = wire.Seen{Away: true, Error: why.Error()}
 	return wire.Overload
@@ -199,7 +199,8 @@ func (c *chain) wantsEntered(p *position) bool {
 	return c.slip.Entering && p.at == len(c.slip.calls)-1
 }
 
-// enter copies the last step's input to c.entered, to be sent back for a possible dead letter. It returns false if it is too large.
+// enter saves the last step's input in c.entered. The dispatcher needs that event as the dead letter, in case it cannot deliver the step's
+// answer. enter returns false if the event is too large to send back.
 func (c *chain) enter() bool {
 	if c.event.Payload != nil || len(c.event.Data) > wire.MaxEntering {
 		return false
@@ -238,10 +239,11 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	return res, t
 }
 
-// send calls the step with the current event. The call may already be running, fed by the previous step's streamed answer; send then only
-// waits for it. If the step gets a URL in place of the data, that URL is returned as link.
+// send calls the step with the current event, and waits for the result. If the step was given a URL instead of the data, send also returns
+// that URL.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	// Call traced even if this call has already started. It advances the trace context, and relay.Offer did that only on a copy.
+	// relay.Offer may have started this call already, to stream the previous step's answer into it. Then we only wait for the result.
+	// c.traced must run in either case, because Offer advanced only a copy of the trace context.
 	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""
@@ -257,7 +259,7 @@ func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.R
 	return c.s.client.Send(ctx, r, call.Format, call.timeout), link
 }
 
-// request builds the request that sends e to a step. l.from says which step.
+// request builds the request that sends e to the step at position l.from.
 func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egress.Request {
 	call := c.next(&l.from)
 	r := &egress.Request{Target: &call.target, Event: e, Namespace: call.Namespace, PreferReply: true, Extra: extra, ReplyOwner: c.owner}
@@ -308,7 +310,7 @@ func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.
 	case wire.Status:
 		c.outcome.Seen.Status, c.outcome.Seen.RetryAfter, c.outcome.Seen.Body = res.Status, res.RetryAfter, res.Body
 	case wire.Unreachable:
-		// If the step no longer listens, its container exited during the call. Tell the dispatcher, as the step may have read the event.
+		// The connection broke. If the step no longer accepts connections either, it has exited, perhaps because this event crashed it.
 		if !st.listens(ctx, &c.s.dialer) {
 			st.markDown()
 			c.outcome.Seen.Ended = true

@@ -39,9 +39,11 @@ type Config struct {
 	MaxWait time.Duration
 	// Inline is the size up to which an event's data is always kept in memory; 256 KiB if zero.
 	Inline int
-	// Memory is the budget in bytes for events in memory; 64 MiB if zero. Steps' answers may briefly exceed it, and no new chain starts
-	// meanwhile. An event larger than Inline stays in memory only if it needs at most an eighth of the budget and half of the budget is
-	// free.
+	// Memory is the budget in bytes for events in memory; 64 MiB if zero. The answers of steps may briefly exceed it. New chains are then
+	// refused.
+	//
+	// An event larger than Inline may use up to an eighth of the budget, but only while half of the budget is free. Otherwise it goes to a
+	// file.
 	Memory int64
 	// Claims is the folder for payloads that do not fit in memory. The steps must see it at the same path. If empty, a chain
 	// stops when its event does not fit.

@@ -32,8 +32,8 @@ type conn struct {
 	raw   syscall.RawConn // nil if disconnects cannot be detected
 	watch *watch
 
-	// ctx is cancelled when the connection closes. All requests on the connection share it, because the HTTP client that calls the steps
-	// has extra work for each new context that it must watch.
+	// ctx is cancelled when the connection closes. All requests on the connection share it. A context per request would be slower, because
+	// the HTTP client that calls the steps must set up cancellation for each new context.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
@@ -119,8 +119,8 @@ func (c *conn) hungUp() (gone bool) {
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == nil:
-			// n == 0 means EOF. A TLS client sends close_notify before EOF, and nothing else while it waits. So with TLS, any data means
-			// that the client is gone.
+			// n == 0 means EOF. With TLS, the peek sees the client's close_notify message instead of the EOF behind it. A waiting client
+			// sends nothing else, so any data on a TLS connection means that the client is gone.
 			optional, _ := c.Conn.(*optionalTLS)
 			gone = n == 0 || optional != nil && optional.encrypted != nil
 		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EINTR):

@@ -25,14 +25,14 @@
 //
 // # Payloads
 //
-// Data up to Config.Inline stays in memory. So does larger data while half of Config.Memory is free. Otherwise the data goes to a file in
-// the claims folder, which is deleted when its chain ends.
+// Data up to Config.Inline stays in memory. Larger data does too if Config.Memory allows. Otherwise it goes to a file in the claims folder.
+// The file is deleted when its chain ends.
 //
 // A step can ask for large data by reference. The data then always goes to a file, and the step gets the file's URL in the dataref
 // attribute. The step may answer with the URL of a file that it wrote to the folder; the chain renames that file and owns it. These URLs
 // are always removed before an answer leaves the pod. Any other dataref, from a client or a step, is passed on unchanged.
 //
-// In a chain without references, a large answer may be streamed to the next step: see relay.go.
+// If no step of a chain asks for URLs, a large answer may be streamed to the next step: see relay.go.
 //
 // # Goroutines
 //

@@ -103,8 +103,8 @@ func (s *Server) absent(ctx context.Context, c *chain) error {
 	return nil
 }
 
-// admit reserves memory for a new chain, and a slot at its first step. It returns false if the pod is busy. A request with Limits.Wait is
-// admitted even if no slot is free, and queues later. A large event gives its slot back, so as not to block it during the upload.
+// admit reserves memory for a new chain, and a concurrency slot at its first step. It returns false if the pod is busy. A request that is
+// willing to queue (Limits.Wait) is admitted even if no slot is free.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)
@@ -116,6 +116,7 @@ func (s *Server) admit(c *chain, length int64) bool {
 		s.s.chains.Add(-1)
 		return false
 	}
+	// Receiving a large event takes a while. Release the slot, so that other chains can use the step meanwhile.
 	if length < 0 || length > int64(s.s.Inline) {
 		length = int64(s.s.Inline)
 		if c.hasSlot {
@@ -296,9 +297,10 @@ func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 // fasthttpReads is the largest unread request body that fasthttp drains. For a larger body it closes the connection.
 const fasthttpReads = 256 << 10
 
-// linger must be called when responding without reading the request body. Closing a connection with unread data resets it, and the client
-// may lose the response. fasthttp drains small bodies itself. For other bodies, linger makes conn.Close drain them.
+// linger makes sure that an unread request body is drained before the connection closes. Otherwise the kernel would reset the connection,
+// and the client could lose the response. Call it whenever you respond without reading the body.
 func linger(ctx *fasthttp.RequestCtx) {
+	// fasthttp drains small bodies itself.
 	if n := ctx.Request.Header.ContentLength(); n >= 0 && n <= fasthttpReads {
 		return
 	}
@@ -379,7 +381,7 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// This releases the data from the memory budget just before fasthttp sends it. That is harmless, because the data is small.
+		// The chain releases its memory budget before fasthttp sends this body. The body is small, so briefly not counting it is harmless.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}

@@ -60,8 +60,8 @@ func newPasser(s *Sidecar) *passer {
 	return &passer{kept, once}
 }
 
-// transport gives a request with "Connection: close" a fresh connection. Dispatchers send that header for steps that must not run twice: a
-// reused connection may be stale, and its failure would not show whether the step had run.
+// transport gives a request with "Connection: close" a fresh connection. Dispatchers send that header for steps that must not run twice.
+// The step may already have closed a pooled connection. The call would then fail, and we could not tell whether the step had run.
 func (p *passer) transport(h *fasthttp.RequestHeader) *http.Transport {
 	if h.ConnectionClose() {
 		return p.once
@@ -116,7 +116,8 @@ func (s *Server) full(ctx *fasthttp.RequestCtx) {
 	notSent(ctx, "all places are taken")
 }
 
-// notSent refuses a request and marks it as never sent to the step, so that a retry is safe even if the step must not run twice.
+// notSent answers 503, with a header that says the step never got the request. The dispatcher can then safely retry, even if the step must
+// not run twice.
 func notSent(ctx *fasthttp.RequestCtx, why string) {
 	respond(ctx, http.StatusServiceUnavailable, why)
 	ctx.Response.Header.Set(egress.NotSentHeader, "true")

@@ -28,8 +28,8 @@ func (f *file) link(base string) string {
 	return (&url.URL{Scheme: "file", Path: filepath.Join(f.spool.dir, f.name)}).String()
 }
 
-// byReference prepares e for a step that reads large data from a URL. It returns a copy of e with a dataref instead of data, the URL, and
-// the extra headers with wire.ClaimHeader added. If e's data is not in a file, or e has a dataref already, it returns e, "" and extra.
+// byReference prepares e for a step that wants large data as a URL. If the data is in a file, a copy of e gets the file's URL as its
+// dataref attribute, and no data. The results are the event to send, the URL ("" if e is sent unchanged), and the request's extra headers.
 func byReference(e *event.Event, extra []event.Attribute, base string) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
 	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set
@@ -42,9 +42,11 @@ func byReference(e *event.Event, extra []event.Attribute, base string) (*event.E
 	return referring, link, append(append([]event.Attribute(nil), extra...), claim)
 }
 
-// resolve handles a step that writes its answer to the claims folder and replies with the file's URL in dataref. That URL is useless
-// outside this pod, so resolve removes it and makes the file the reply's data. The chain then owns the file. A dataref that points
-// elsewhere, or that the event already had, is left alone. Errors wrap ErrReply if the step is at fault, and ErrPayloadFull otherwise.
+// resolve handles a step that answers with a file. The step writes the file to the shared folder (Config.Claims), and puts its URL in the
+// reply's dataref attribute. That URL is useless outside this pod, so resolve removes it and makes the file the reply's data. The chain
+// then owns the file.
+//
+// Errors wrap ErrReply if the step is at fault, and ErrPayloadFull otherwise.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
 	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // keep a dataref that the client set and the step only copied
@@ -87,7 +89,7 @@ func without(e *event.Event, p event.Payload, data []byte) *event.Event {
 	return &c
 }
 
-// within returns a dataref's path relative to the claims folder, or false if it points elsewhere. It does not access the disk.
+// within converts a file URL to a path relative to s.dir. It returns false if the URL points elsewhere. It does not access the disk.
 func (s *spool) within(ref string) (name string, ours bool) {
 	u, err := url.Parse(ref)
 	if err != nil || !strings.EqualFold(u.Scheme, "file") || (u.Host != "" && u.Host != "localhost") {

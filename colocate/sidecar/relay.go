@@ -10,8 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A step's large answer may be streamed to the next step while it arrives (egress.Stream, ~~> below). If it is too large for memory, no
-// copy is kept. If the next step then fails, its input is gone. To recreate it, the chain restarts from the last event that it still has:
+// The sidecar can stream a step's large answer to the next step while the answer is still arriving. An answer that does not fit in memory
+// is not saved on the way. If the next step then fails, there is no input to retry with. So the chain restarts from the last event that it
+// has in full. In this example, ~~> is a streamed answer:
 //
 //	whole event --> step 1 ~~> step 2 ~~> step 3 fails
 //	     '--------> step 1 --> file --> step 2 --> file --> step 3     once more, keeping each event
@@ -53,8 +54,8 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.ctx, c.s.client, c.request(&l.early.relay, traced, call.extra), call.timeout)
 }
 
-// finish waits for a call that is already running because the previous step's answer was streamed into it (c.relay.early). That call's
-// answer may in turn be streaming into the next step, whose call then becomes c.relay.early.
+// finish waits for the call that relay.Offer started while the previous step's answer was still arriving. If the call after it has started
+// in the same way, that call becomes the new c.relay.early.
 func (c *chain) finish() egress.Result {
 	e := c.relay.early
 	res := e.stream.Finish(nil)
@@ -84,8 +85,10 @@ type marker struct {
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input, from.event, once the step has replied. But if the reply was streamed to the next step without keeping a
-// copy, a retry would have nothing to send. So the last complete input stays in c.marker, from where the chain can restart.
+// leaveEvent frees a step's input, from.event, once the step has replied.
+//
+// The exception is a reply that was streamed to the next step and not saved. If that next step fails, we can only recreate its input by
+// running earlier steps again. So c.marker keeps the last input that we have in full, until a later reply is saved.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
@@ -108,8 +111,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again turns streaming off, and rewinds the chain to repeat the call that failed. If no copy of that call's input was kept, it rewinds
-// further, to the last step whose input is still available.
+// again handles a call that failed while its input was streamed from the previous step. It rewinds the chain to repeat the call, this time
+// without streaming. If the input was not saved, it rewinds further, to the last step whose input we still have.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

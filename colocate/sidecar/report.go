@@ -12,9 +12,8 @@ const (
 	maxReport    = 8 << 10
 )
 
-// appendReport appends the load report that is sent with an answer. elapsed is the time that the answered chain spent in the pod, or 0 if
-// no chain ran. That chain no longer counts as load. Zero values are omitted. The report is cut off at maxReport bytes, and readers assume
-// that missing steps are idle, so busy steps come first.
+// appendReport appends the load report that is sent with a response. The elapsed argument is the time that the request's chain spent in the
+// pod, or 0 if none ran. The reported load excludes that chain, and zero values are omitted:
 //
 //	TEXT application_utilization:0.25,named_metrics.sidestep.elapsed:0.00031,
 //	named_metrics.sidestep.9101.limit:64,named_metrics.sidestep.9101.in_flight:16,...
@@ -26,6 +25,7 @@ func (s *Sidecar) appendReport(dst []byte, elapsed time.Duration) []byte {
 		dst = appendSeconds(append(dst, ",named_metrics.sidestep.elapsed:"...), elapsed.Seconds())
 	}
 	var reported [MaxPorts]bool // steps already in the report; a step's load may change between the two passes
+	// List busy steps first. The report is cut off at maxReport bytes, and the dispatcher assumes that missing steps are idle.
 	for _, busyOnly := range [...]bool{true, false} {
 		for i, st := range s.steps {
 			if len(dst)-start > maxReport-256 {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// File names that the sidecar reserves in the claims folder. All other files there belong to the steps.
+// The sidecar shares the folder Config.Claims with the steps. These file names are the sidecar's, and all others belong to the steps.
 const (
 	spoolPrefix = "sidestep-spool-"
 	lockName    = "sidestep-lock"
@@ -128,11 +128,11 @@ const copyBuffer = 256 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copyBuffer]byte) }}
 
-// unwanted is passed as the owner of an answer that nobody needs. Store sees it, and refuses to write the answer to disk.
+// unwanted is a special value of event.Incoming.Owner. It marks an answer that nobody needs, which Store then refuses to write to disk.
 const unwanted = "-"
 
-// Store implements event.PayloadStore. The file exists until release(in.Owner) is called. Data larger than Limit fails with
-// ErrPayloadFull, not ErrPayloadTooLarge, because the event is valid and only this pod lacks the space.
+// Store implements event.PayloadStore. It writes the data to a file, which s.release deletes when the chain in.Owner ends. Data larger than
+// s.Limit fails with ErrPayloadFull, not ErrPayloadTooLarge: the event is valid, and only this pod lacks the space.
 func (s *spool) Store(_ context.Context, in event.Incoming) (event.Payload, error) {
 	switch {
 	case in.Owner == unwanted:

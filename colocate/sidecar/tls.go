@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// MakeCertificate makes a key, and a self-signed certificate for a pod's address, both in PEM. Dispatchers
-// trust the certificate for that pod alone, and for as long as the pod exists, so it does not expire.
+// MakeCertificate returns a new key and a self-signed certificate for a pod's IP address, both in PEM. The certificate never expires. It
+// does not need to, because dispatchers trust it only for that pod, and only while the pod exists.
 func MakeCertificate(ip netip.Addr) (key, certificate []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

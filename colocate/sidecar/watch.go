@@ -12,7 +12,7 @@ const (
 	watchInterval = 25 * time.Millisecond
 	// sleepAfter is how many checks in a row must find no running chain before polling pauses.
 	sleepAfter = 40
-	// idleAfter is how long polling must have been paused before Config.Idle is called.
+	// Polling pauses while no chain runs. Once the pause has lasted idleAfter, Config.Idle is called.
 	idleAfter = 5 * time.Second
 )
 
@@ -92,7 +92,7 @@ func (w *watch) pollUntilQuiet(stop <-chan struct{}) bool {
 		}
 		if quiet == sleepAfter {
 			w.asleep.Store(true)
-			// Poll once more, to catch a chain that started just before asleep was set and therefore sent no wake-up.
+			// A new chain wakes this goroutine only if w.asleep is set. Poll once more, in case a chain started just before we set it.
 			if w.poll(time.Now()) && w.asleep.CompareAndSwap(true, false) {
 				quiet = 0
 			}

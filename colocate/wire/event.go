@@ -28,8 +28,8 @@ func AppendEvent(dst []byte, e *event.Event) []byte {
 	return append(dst, data...)
 }
 
-// Message encodes e for HTTP: it calls add for each header, and returns the body if the data is in memory. It uses structured mode only if
-// event.StructuredOnly requires it. For a structured body whose data is not in memory, use event.StructuredStream.
+// Message encodes e as a CloudEvents HTTP message, in binary mode unless event.StructuredOnly(e). It calls add for each header, and returns
+// the body. If e's data is not in memory, the caller must stream the body itself, using event.StructuredStream in structured mode.
 func Message(add func(name, value string), e *event.Event) []byte {
 	return event.AppendMessage(add, e, event.StructuredOnly(e))
 }

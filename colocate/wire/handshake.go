@@ -17,7 +17,7 @@ type Handshake struct {
 	Version    int `json:"version"`
 	// Ports lists the ports that the sidecar may call.
 	Ports []uint16 `json:"ports"`
-	// Claims is true if the sidecar has a folder for large payloads, which steps may then receive and return by reference.
+	// Claims is true if the sidecar has a folder for large payloads. Steps can then receive and return a file's URL instead of the data.
 	Claims bool `json:"claims"`
 	// Chooses is true if the sidecar supports Slip.Choose.
 	Chooses bool `json:"chooses,omitempty"`

@@ -17,11 +17,11 @@ type Limits struct {
 	Steps int
 	// Room is the maximum event.RecordSize of an event between two steps; 0 means no limit. A larger event stops the chain.
 	Room int
-	// SpillAfter is how long the sidecar waits for a busy step before it returns the event to the dispatcher. For the first step, Wait
-	// applies instead. The precision is a microsecond. With NoLimit, only the sidecar's own limit applies.
+	// SpillAfter is how long the sidecar waits for a busy step before it returns the event to the dispatcher, with microsecond precision.
+	// NoLimit means the sidecar's own maximum. For the first step, see Wait.
 	SpillAfter time.Duration
-	// Wait is how long the request may queue if the first step is busy. If it is zero, the sidecar answers Busy at once. A dispatcher sets
-	// it after another pod was too busy for the event. The sidecar may cap it. The precision is a microsecond.
+	// Wait is how long the request may queue if the first step is busy, with microsecond precision. The sidecar's own maximum also applies.
+	// Zero makes the sidecar answer Busy at once. Dispatchers set Wait for an event that another pod was already too busy to run.
 	Wait time.Duration
 	// Budget limits how much work a crash can lose. After this long, the sidecar starts no further step, and returns the event so that it
 	// can be stored. Time spent transferring large data does not count. The precision is a microsecond. NoLimit turns it off.

@@ -44,8 +44,8 @@ const (
 	Unreachable
 	// Checkpoint means that the steps have run for longer than Limits.Budget, so it is time to store the event.
 	Checkpoint
-	// TooLarge means that an event was too large for Limits.Room or for the sidecar. The dispatcher should retry without the sidecar. The
-	// event can be the step's input, its answer, or the copy that Slip.Entering asks for. The step may have run, but has not failed.
+	// TooLarge means that the step's input or answer exceeds a size limit: Limits.Room, MaxEntering, or the sidecar's own. The dispatcher
+	// should call the step directly. The step may already have run, but this does not count as a failed attempt.
 	TooLarge
 	// NotMine means that the routing slip is invalid or is for another pod. No step was run.
 	NotMine
@@ -71,17 +71,17 @@ func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Un
 // Outcome is the sidecar's report to the dispatcher: which steps ran, and why it stopped.
 type Outcome struct {
 	Kind Kind
-	// Event is true if the response contains an event. That is the final answer or, if the sidecar stopped early, the input of the
-	// unfinished step. If that input is the request's own event, it is left out, because the dispatcher has it already.
+	// Event is true if the response contains an event. A completed chain returns its final answer. A chain that stopped early returns the
+	// input of the unfinished step. A chain that stopped at its first step returns nothing, because the dispatcher still has that input.
 	Event bool
 	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool
-	// Entering is nonzero if the response also contains the last step's input, as Slip.Entering requests. The first Entering bytes of the
-	// body are that input. The rest is the final event's data.
+	// Entering is the length in bytes of the last step's input, if the sidecar sends it back (see Slip.Entering), and otherwise 0. The
+	// response body begins with that input, and continues with the final event's data.
 	Entering int
 
-	// Step is the index in Slip.Steps of the step at which the sidecar stopped early. With Slip.Choose, steps can run in any order, and
-	// Step is instead the number of steps that ran.
+	// Step says where the sidecar stopped early, as an index into Slip.Steps. If the sidecar picked the steps itself (Slip.Choose), Step is
+	// the number of steps that ran, and the index is the last entry of Order.
 	Step   int
 	Reason Reason
 	Seen   Seen
@@ -145,10 +145,11 @@ const (
 // Away reports whether the step was down, and so was never called. Older sidecars say this only in their error text.
 func (o *Outcome) Away() bool { return o.Seen.Away || o.unreachable(oldAway) }
 
-// Ended reports whether the step was found dead after its call failed. Older sidecars say this only in their error text.
+// Ended reports whether a call failed and the step's process turned out to have exited. Older sidecars do not set Seen.Ended, so their
+// error text is checked too.
 func (o *Outcome) Ended() bool { return o.Seen.Ended || o.unreachable(oldEnded) }
 
-// unreachable reports whether Reason is Unreachable and Seen.Error has the form "post to URL: <text>...".
+// unreachable recognizes an older sidecar's connection error by its message, which has the form "post to URL: <text>...".
 func (o *Outcome) unreachable(text string) bool {
 	if o.Reason != Unreachable {
 		return false

@@ -18,9 +18,10 @@ type Slip struct {
 	Namespace string
 	// Expires is when the Slip stops being valid, in whole seconds. It defaults to the time of signing plus Lifetime.
 	Expires time.Time
-	// Entering asks the sidecar to send back the last step's input along with its answer. If the answer cannot be delivered, that input
-	// becomes the dead letter. The sidecar omits the input if it is the request's own event. If the input is too large to send back, the
-	// sidecar stops before the last step.
+	// Entering asks the sidecar to send back the last step's input along with its answer. The dispatcher needs that input as the dead
+	// letter, in case it cannot deliver the answer. If the input exceeds MaxEntering, the sidecar stops before the last step.
+	//
+	// With only one step to run, the dispatcher already has the input, so the sidecar omits it.
 	Entering bool
 	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool

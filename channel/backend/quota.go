@@ -8,8 +8,10 @@ import (
 // Quoter is an optional interface for a Backend that limits how much storage each namespace may use.
 type Quoter interface {
 	Backend
-	// SetQuota limits the bytes in each namespace's logs and side logs. 0 means the space that is still free, if the backend knows it.
-	// Negative means no limit. Only Publisher.Room, the check before accepting a new event, enforces the quota. Publish ignores it.
+	// SetQuota limits the bytes in each namespace's logs and side logs. A negative value means no limit. With 0, the limit equals the
+	// store's remaining free space, if the backend knows it. One namespace can then fill at most half of the store.
+	//
+	// Only Publisher.Room, the check before accepting a new event, enforces the quota. Publish ignores it.
 	SetQuota(bytes int64)
 	// Exceeded returns the namespaces that are over their quota now.
 	Exceeded() []*QuotaError

@@ -10,12 +10,14 @@ type Drained func(groups []string) (bool, error)
 // is optional: without it, a record stored between the Drained check and the deletion is lost.
 type Remover interface {
 	Backend
-	// DeleteIf blocks publishing to a log, calls drained(), and deletes the log if that returns true. It reports whether the log is gone.
-	// For a missing log it returns true without calling drained(). The log must not be a side log.
+	// DeleteIf blocks publishing to a log, calls drained(), and deletes the log if that returns true. Otherwise it unblocks the log. It
+	// reports whether the log is gone. For a missing log it returns true without calling drained(). The log must not be a side log.
 	//
 	// The block is called a fence. It makes Publish fail with ErrSealed in every process. It also covers the log's partitions and side
-	// logs, even new ones. DeleteIf removes the block if it keeps the log. The process may die first, so EnsureLog in any process removes
-	// the block too. A DeleteIf that is still running then deletes nothing. A log that was closed with Seal stays sealed in any case.
+	// logs, even new ones.
+	//
+	// A process could die and leave its fence behind, so EnsureLog in any process removes the fence. If DeleteIf is in fact still running,
+	// it then deletes nothing. Removing a fence never reopens a log that was closed with Seal.
 	DeleteIf(ctx context.Context, log string, drained Drained) (gone bool, err error)
 }
 

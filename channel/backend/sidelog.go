@@ -16,13 +16,13 @@ import (
 //
 // To its users a side log is a log like any other, except that it is deleted with its log or group.
 
-// SideKeeper is a Backend that supports side logs. The interface is optional: without it, waiting events stay unacked and count
-// against Options.Window.
+// SideKeeper is a Backend that supports side logs. The interface is optional. Without it, an event that has to wait, as for a retry, stays
+// unacked in its main log. There it counts against the subscriber's limit of unacked records (Options.Window).
 //
 // DeleteLog and DeleteGroup also delete the associated side logs. Creating a side log of a missing log fails with ErrNotFound.
 //
-// The group named in a side log's name receives every record of that side log. This includes records that another process
-// publishes between EnsureLog and EnsureGroup.
+// The group named in a side log's name receives every record of that side log. This includes records that another process publishes between
+// EnsureLog and EnsureGroup.
 type SideKeeper interface {
 	Backend
 	// SideLogs queries the broker for the names of all side logs, in any order. It returns errors.ErrUnsupported if the backend
@@ -93,8 +93,8 @@ type GroupBrowser interface {
 // records arrive in log order.
 const OrderedSuffix = "-ordered"
 
-// RetainedPrefix starts the last part of a side log's name if the log retains delivered events for a while. The records of such a
-// log are never acked, and count neither as backlog nor against the namespace's quota.
+// RetainedPrefix marks a side log that keeps delivered events for a while. Such a log is named "LOG//GROUP/delivered-...". Its records are
+// never acked, and count neither as backlog nor against the namespace's quota.
 const RetainedPrefix = "delivered-"
 
 // IsRetained reports whether name is a side log's name whose last part starts with RetainedPrefix.
@@ -103,11 +103,12 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog names the side log that stores the results of a workflow's calls. Runs must be able to finish when the storage quota is used up,
-// so the name starts with RetainedPrefix, which exempts a log from the quota. The prefix also makes older releases ignore the log.
+// CallLog names the side log that stores the results of a workflow's calls. It borrows RetainedPrefix for two reasons. Logs with that
+// prefix are exempt from the storage quota, so runs can finish even when the quota is used up. And older releases ignore such logs.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
-// FlagPrefix starts the last part of a side log's name if the log is only a flag: it stays empty, and its existence means true.
+// FlagPrefix marks a side log that serves as a boolean, such as "LOG//GROUP/flag-cancelled". The log stays empty. The flag is set if the
+// log exists.
 const FlagPrefix = "flag-"
 
 // sideSeparator follows the main log's name in a side log's name. It is unambiguous, because channel names contain no slash.

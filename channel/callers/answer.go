@@ -65,7 +65,8 @@ type Store interface {
 	Answer(ctx context.Context, c flow.Caller) (Answer, error)
 	// Accept records that the caller's event was accepted.
 	Accept(ctx context.Context, c flow.Caller) error
-	// Accepted returns nil if Accept was called for c, and ErrUnknown if not. The result is reliable only while c has no answer.
+	// Accepted returns nil if Accept was called for c, and ErrUnknown if not. Call Answer first: once c has an answer, Accepted may return
+	// either result.
 	Accepted(ctx context.Context, c flow.Caller) error
 }
 

@@ -33,8 +33,8 @@ type Config struct {
 	// Plain is called whenever TLS fails, and may return true to connect without TLS. The server's identity is then unverified. It is
 	// meant for servers that do not offer TLS yet. Nil means no fallback.
 	Plain func() bool
-	// OnlyURL makes the client reconnect only to URL, and ignore the addresses that the servers advertise.
-	// Use it when a name always resolves to the current servers while their addresses change.
+	// OnlyURL makes the client always reconnect to URL, and ignore the addresses that the servers advertise. Use it when URL is stable and
+	// those addresses are not, as with a Kubernetes Service in front of pods.
 	OnlyURL bool
 
 	// Domain is the JetStream domain to use when connecting through leaf nodes. APIPrefix is the subject prefix of a JetStream
@@ -57,12 +57,12 @@ type Config struct {
 	// MaxBytes limits the total size of all streams, for accounts that require a limit (max_bytes_required). Each stream gets a
 	// fixed share. 0 means unlimited.
 	MaxBytes int64
-	// AccountLimits makes each namespace's quota default to the NATS account's free space (see Backend.SetQuota). The account must have a
-	// storage limit, and allow $JS.API.INFO requests. Config.Server implies this setting.
+	// AccountLimits makes the backend ask NATS how much of the account's storage is free. The default quota of a namespace depends on that
+	// number (see Backend.SetQuota). The account must have a storage limit, and allow $JS.API.INFO requests. An embedded Server does not
+	// need this setting.
 	AccountLimits bool
-	// OwnStore means that Sidestep deployed the NATS server. The backend then reserves some storage for events in flight, and never lowers
-	// a stream's replica count. It also tells a stream's replicas about each new consumer, because a replica drops records for which it
-	// knows no consumer.
+	// OwnStore means that Sidestep deployed the NATS server, rather than the user. The backend then keeps some storage free so that events
+	// in flight can finish, and never lowers a stream's replica count. See ownstore.go for details.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

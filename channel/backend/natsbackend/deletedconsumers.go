@@ -28,8 +28,8 @@ const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 // knownConsumers maps the consumers that this process has seen to their groups, which their hashed names do not reveal.
 type knownConsumers struct {
 	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
-	// strangers counts the server's "consumer deleted" notices for consumers that we do not know yet. Such a notice may be about a consumer
-	// that we are just looking up; see sawConsumer. Writes require mu.
+	// strangers counts the server's "consumer deleted" notices that we ignored because we did not know the consumer. The count lets
+	// sawConsumer detect that a consumer may have been deleted while we were first looking it up. Writes require mu.
 	strangers atomic.Uint64
 
 	mu      sync.Mutex
@@ -44,8 +44,10 @@ type knownConsumer struct {
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer starts tracking a consumer that a query has just found. The consumer may have been deleted since, and we would have ignored
-// the notice. So pass the value that knownConsumers.strangers had before the query. If it has changed, the consumer is checked again.
+// sawConsumer starts tracking a consumer that a query has just found.
+//
+// We ignore deletion notices for untracked consumers, so we could have missed one during the query. b.consumers.strangers counts the
+// ignored notices: pass its value from before the query. If the count has grown, sawConsumer flags the consumer as possibly deleted.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -73,7 +75,7 @@ func (k *knownConsumers) knows(name string) bool {
 }
 
 // doubt flags a consumer as possibly deleted, so that the next Publish checks whether it exists. Pass lost=true if the deletion is certain.
-// Only the first such call returns true, so that the caller logs the deletion once.
+// doubt returns true the first time that a consumer is reported as lost, so that the caller logs the loss only once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -89,7 +91,8 @@ func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	return news
 }
 
-// trust clears a consumer's "possibly deleted" flag after a check found the consumer, unless it was flagged again during the check.
+// trust clears a consumer's "possibly deleted" flag. Call it after the server has confirmed that the consumer exists. If the consumer was
+// flagged again while we waited for that answer, the flag stays.
 func (k *knownConsumers) trust(found *knownConsumer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -142,8 +145,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if someone deleted one of the log's consumers directly in NATS. As an exception, it recreates the consumer
-// of the group that a side log belongs to.
+// checkConsumers returns ErrLost if someone deleted one of the log's consumers directly in NATS. A side log is different: its consumer is
+// created on demand anyway, so checkConsumers just creates it again.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil

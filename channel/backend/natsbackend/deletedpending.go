@@ -7,12 +7,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// This file works around a bug in nats-server 2.11. If we delete a record and its ack is lost in an election, the server counts the record
-// as unacked forever. An ordered log then stalls, waiting for a redelivery that never comes. The server cannot tell us which record it is.
-// So after a timeout we go through the sequence numbers up to the last delivery, and ack each one that is not a stored record of this log.
+// This file works around a bug in nats-server 2.11. Suppose we delete a record, and our ack for it is lost during an election. The server
+// then counts the record as unacked forever, but cannot redeliver it. An ordered log stalls, waiting for that redelivery.
+//
+// A second ack would fix this, but the server does not tell us the record's sequence number. So after a timeout we ack every candidate:
+// each sequence number up to the last delivery at which this log has no stored record.
 
-// maxBlindAcks limits the acks sent by one call of deletedSearch.advance. It acks every sequence number in the gaps between a log's stored
-// records. The gaps can be huge, because other logs share the stream.
+// maxBlindAcks limits the acks sent by one call of deletedSearch.advance. That search does not know which deleted record needs an ack, so
+// it acks every sequence number between the log's stored records. There can be very many, because other logs share the stream.
 const maxBlindAcks = 16 << 10
 
 // deletedSearch looks for records that were deleted from the stream while a consumer still awaits their acks, and acks them. It scans
@@ -23,8 +25,8 @@ type deletedSearch struct {
 	done  uint64    // the sequence that the scan has reached
 }
 
-// advance runs the next part of the search: it acks the sequence numbers that are not stored records of this log. It does nothing for the
-// first 1.5*AckWait, because the missing records may still be redelivered normally.
+// advance acks the next batch of sequence numbers that could belong to a deleted record: those at which the log has no stored record. It
+// does nothing for the first 1.5*AckWait, because the record that we are waiting for may still exist and be redelivered.
 func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) {
 	m := d.m
 	if !m.b.config.trims() || time.Since(d.since) < 3*m.b.config.AckWait/2 {

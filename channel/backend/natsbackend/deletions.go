@@ -31,7 +31,8 @@ type deletionQueue struct {
 	done    chan struct{} // non-nil while deleteQueued is running
 }
 
-// queueDeletion queues a record to be deleted and then acked. The periodic member.tend retries failures. m.mu must be held.
+// queueDeletion handles the ack of a record that NATS would not remove by itself. A background goroutine deletes the record from the
+// stream, and then sends the ack. Failures are retried periodically. m.mu must be held.
 func (m *member) queueDeletion(h *holding) {
 	q := m.deletions
 	if !h.acked {
@@ -105,9 +106,11 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the sequence numbers of those records that still exist. It must ask the server, because a stream that has lost data
-// reuses sequence numbers. To save requests, finding one record also vouches for the records stored in the second before it: no cluster
-// loses data and recovers within a second.
+// sequencesOf returns the sequence numbers of the given records that still exist. It must ask the server, because after a data loss the
+// same number may belong to a different record.
+//
+// To save requests, it does not ask about records that are at most a second older than a record that it has found. No cluster can lose data
+// and recover in so short a time.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

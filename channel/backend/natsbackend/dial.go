@@ -70,7 +70,7 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 // drop packets. The timeout doubles after each unanswered attempt, to allow for distant servers.
 const firstAttempt = time.Second
 
-// stuckAfter is the write timeout. It is short enough to leave a publisher time to retry within engine.PublishHorizon.
+// stuckAfter is the write timeout. The engine retries a publish for only 8 s (engine.PublishHorizon), so a stuck write must fail sooner.
 const stuckAfter = 5 * time.Second
 
 // timeout returns the time limit of the next attempt.

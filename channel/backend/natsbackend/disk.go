@@ -11,7 +11,7 @@ import (
 // diskInterval is how often free space is measured. disk.reserve must be larger than what can be written in this time.
 const diskInterval = 250 * time.Millisecond
 
-// maxReserve is the free space, in bytes, at which we reject new events so that those in flight can finish. A small disk uses 10% instead.
+// maxReserve is how many bytes of the disk we keep free so that events in flight can finish. On a small disk we keep 10% free.
 const maxReserve = 64 << 20
 
 // disk tracks the free space of an embedded server. After one failed write the server accepts nothing until it is restarted, so

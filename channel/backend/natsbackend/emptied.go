@@ -17,8 +17,9 @@ import (
 //	                                    |
 //	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
 //
-// We detect the loss by the catalog's creation time (for clusters, see foundedAt), so a server that is merely slow cannot cause a false
-// alarm. Each process then recreates the logs that it needs. If a log has already been recreated, it only adds the missing groups.
+// We recognize a recreated catalog by its new creation time (see foundedAt). A server that is merely slow does not change that time, and so
+// causes no false alarm. Each process then recreates the logs that it needs. If another process has already recreated a log, only the
+// missing groups are added.
 
 // electionTime is how long to wait before recreating a catalog that seems to be missing. A cluster's newly elected leader may not know all
 // streams yet.
@@ -110,7 +111,8 @@ func (b *Backend) emptied(logs int) {
 		"logs", logs, "subscriptions", subscriptions)
 }
 
-// lose marks a log as lost. Call it when the log's catalog entry has vanished: a deliberate deletion would have left a tombstone.
+// lose records that the server has lost a log. Call it when the log has no catalog entry at all. A log that was deleted on purpose would
+// still have an entry, marked as deleted.
 func (c *catalog) lose(log string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +127,7 @@ func (c *catalog) isLost(log string) bool {
 	return lost
 }
 
-// found marks a lost log as recreated, with all its groups.
+// found takes a log off the list of logs that the server has lost. Call it once the log and all its groups have been recreated.
 func (c *catalog) found(e entry) {
 	c.mu.Lock()
 	_, lost := c.lost[e.Name]
@@ -161,8 +163,8 @@ func (b *Backend) makeFirstGroups(ctx context.Context, e entry, groups []backend
 	return nil
 }
 
-// dropFirstGroups undoes makeFirstGroups after another process won the race to create the log. Errors are ignored, because a
-// leftover consumer never receives a record.
+// dropFirstGroups cleans up after another process won the race to create a log. It deletes the consumers that we had already created for
+// our own copy of the log. Errors are ignored, because a leftover consumer never receives a record.
 func (b *Backend) dropFirstGroups(ctx context.Context, e entry, groups []backend.Group) {
 	if b.late.appliesTo(&e) {
 		b.late.forget(e.Incarnation)

@@ -88,7 +88,8 @@ func (g *giving) remove(address string) {
 // Give implements backend.Giver.
 func (m *member) Give(d *backend.Delivery, address string) bool {
 	h, ok := d.Token.(*holding)
-	// Accept only addresses that end in this log's unique ID. A record copied from another broker may name a subscriber of that broker.
+	// The recipient's address comes from a record, which may have been copied here from another broker. The address is then useless. We can
+	// tell, because a valid address ends in this log's unique ID.
 	if !ok || h.m != m || !isAddress(address) || !strings.HasSuffix(address, "."+string(m.entry.Incarnation)) {
 		return false
 	}

@@ -60,8 +60,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// The stream does not exist yet. Adding any subject creates it, so add the subject for dummy messages. Do not add the log's own
-		// subject: DeleteIf may have removed it to block writes.
+		// The stream does not exist yet, and adding any subject creates it. Use the placeholder subject that belongs to no log. The log's
+		// own subject would be unsafe, because DeleteIf may have removed it to block writes.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}

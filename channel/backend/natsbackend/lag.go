@@ -38,8 +38,8 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 	// The oldest unacked record is the log's first record above the ack floor.
 	floor := ackFloor(i)
 	if lag.Records == 0 {
-		// Do not trust a count of 0, because the server updates the count only after confirming a publish. A false 0 could make
-		// the caller delete a log that is not empty. Assume that there is one record, and look for it below.
+		// The count can be 0 just after a publish, because the server confirms a record before it counts it. The caller might then delete a
+		// log that is not empty. So assume that there is one record, unless the lookup below finds none.
 		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
 	oldest, err := b.nextRecord(ctx, &e, b.firstUnacked(&e, i, floor))

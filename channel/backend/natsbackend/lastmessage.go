@@ -20,7 +20,8 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is how long we wait for the dummy message that should follow a stream's last record. After that, we assume its publisher died.
+// abandoned is how long a record may remain a stream's last message before we assume that its publisher died. A live publisher would have
+// appended a dummy message by then, because a server bug can lose the last message.
 const abandoned = 10 * time.Second
 
 // secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.
@@ -57,16 +58,17 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// Copy the last message only if it is at risk. It is safe in memory, on an embedded server (we repair its files at startup), and on a
-	// server without TTL support (which predates the bug). If it is recent, its publisher will still append a dummy message.
+	// A server bug can lose the last message on disk, so we publish a copy. That is unnecessary for an embedded server, whose files we
+	// repair at startup, and for a server without TTL support, which predates the bug. A recent message needs no copy either: its publisher
+	// is about to append a dummy message.
 	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}
 	return s.copyLastMessage(ctx, stream, state.LastSeq)
 }
 
-// copyLastMessage publishes a copy of the stream's last message, if that is a record. A server bug may have marked the original as deleted
-// on disk, and it would then vanish in a crash.
+// copyLastMessage publishes the stream's last message again, unless it is only a dummy message. A server bug may have marked the original
+// as deleted on disk. Without the copy, a server crash would then lose the record.
 func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, sequence uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()

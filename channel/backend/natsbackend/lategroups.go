@@ -18,8 +18,10 @@ import (
 //	                               |
 //	Publish -----------------------+--> subject, consumers --> the members ask for records
 //
-// Until then the log is empty, so a restart loses only its groups, which the next start recreates (see Config.LateGroups). Two
-// kinds of log get their consumers immediately: side logs, which are already created on demand, and ordered logs, which need the
+// A restart forgets the groups that have no consumer yet. That is harmless: their log is still empty, and the next start creates them again
+// (see Config.LateGroups).
+//
+// Side logs and ordered logs get their consumers immediately. A side log is created only when it is needed anyway. An ordered log needs its
 // consumer to choose a leader.
 
 // lateLogs tracks the logs of an embedded server whose consumers are created lazily.
@@ -66,8 +68,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a lazily created log expects few records (Log.Quiet). A nil receiver returns true: Config.LateGroups is then off,
-// so Log.Quiet is the only reason to create a log lazily.
+// isQuiet reports whether a log expects few records (Log.Quiet). It is asked about logs whose subject has not been added yet. If
+// Config.LateGroups is off, l is nil and only quiet logs postpone their subject, so the result is true.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true
@@ -329,7 +331,8 @@ func (b *Backend) makeLateGroups(ctx context.Context, e entry) error {
 	return nil
 }
 
-// turn locks the log's shard for creating or deleting lazy consumers, and returns the unlock function.
+// turn takes the lock for creating or deleting the log's consumers, and returns the unlock function. There is one lock per stream. Only
+// logs that create their consumers lazily need it.
 func (l *lateLogs) turn(ctx context.Context, e *entry) (end func(), err error) {
 	if !l.appliesTo(e) {
 		return func() {}, nil

@@ -35,7 +35,7 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	return e.Ordered, err
 }
 
-// entryReader looks up a log's catalog entry. It is either catalog.read or catalog.probable.
+// entryReader looks up a log's catalog entry. catalog.read always asks the server, while catalog.probable may guess that a log is new.
 type entryReader func(ctx context.Context, log string) (entry, error)
 
 // ensureLog creates the log if it does not exist. Pass unsure=true if an earlier attempt timed out and may have partly created the log.
@@ -80,9 +80,10 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	return e.Incarnation, err
 }
 
-// addSubject makes a new log accept records, by adding its subject to the stream. Another process may be deleting the log meanwhile.
-// Checking for that would slow down startup, which creates thousands of logs. So we check only side logs, and logs that reuse the name of a
-// recently deleted log.
+// addSubject makes a new log accept records, by adding its subject to the stream.
+//
+// Another process may be deleting the log right now. Checking every log for that would slow down startup, which creates thousands. So an
+// ordinary log with a brand-new name skips the check. Side logs, and logs that reuse a deleted log's name, do not.
 func (b *Backend) addSubject(ctx context.Context, e entry) error {
 	if e.Of == "" && !e.reused {
 		return b.shards[e.shard].add(ctx, e.subject)
@@ -144,8 +145,8 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog implements DeleteLog. If a main log's unique ID is given, it deletes the named side log only if it belongs to that main log.
-// This protects the side logs of a main log that was recreated under the same name.
+// deleteLog implements DeleteLog. To clean up a side log of a deleted main log, pass that main log's unique ID; otherwise pass "". Both
+// logs may have been recreated under the same names in the meantime, and the ID keeps us from deleting the new side log.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)

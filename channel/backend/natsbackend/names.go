@@ -54,7 +54,7 @@ func (n names) lease(what string) string { return n.prefix + ".catalog.lease." +
 // streamsNote returns the subject that stores the number of streams over which the logs are spread.
 func (n names) streamsNote() string { return n.prefix + ".catalog.streams" }
 
-// olderNote returns the catalog subject that stores a deadline. Until then, processes of an older release may still be running.
+// olderNote returns the subject of the catalog entry that says "an older Sidestep release may be running until this time".
 func (n names) olderNote() string { return n.prefix + ".catalog.older" }
 
 // deletionNote returns the catalog subject that marks a consumer as deleted on purpose, because its group was deleted.
@@ -72,7 +72,7 @@ func (n names) shardNote(shard int) string {
 // empty, in which case NATS would use the stream's name as a subject.
 func (n names) anchorSubject(shard int) string { return fmt.Sprintf("%s.anchor.%02x", n.prefix, shard) }
 
-// logSubject returns the subject for a log's records. It depends only on the incarnation, so a recreated log gets a new subject.
+// logSubject returns the subject for a log's records. It uses the log's unique ID and not its name, so a recreated log gets a new subject.
 func (n names) logSubject(i backend.Incarnation) string { return n.prefix + ".log." + string(i) }
 
 // givenSubject returns the subject on which the subscriber with this address receives records forwarded by others in its group.

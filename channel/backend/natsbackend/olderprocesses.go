@@ -15,8 +15,8 @@ import (
 
 // An "older process" runs a release that needs interest retention (see retention.go). It can be detected in two ways:
 //
-//   - Its connection is named olderConnection. This reveals even an idle process, if we may list the account's connections.
-//   - It creates the anchor consumer in each stream that it uses, and recreates that consumer after we delete it.
+//   - Its connection is named just "sidestep". This reveals even an idle process, if we may list the account's connections.
+//   - It creates a consumer named "anchor" in each stream that it uses, and recreates that consumer after we delete it.
 //
 // A process that detects an older one stores a deadline in the catalog. Until that deadline, all processes assume that older ones
 // are running.
@@ -60,8 +60,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote creates the catalog entry that says until when an older release may be running. If the entry is missing but streams
-// exist, an older release must have created them. We then assume that it keeps running for another b.olderHold().
+// ensureOlderNote creates the catalog entry that says "an older Sidestep release may be running until this time". Older releases do not
+// write that entry. So if we find streams but no entry, we assume that an older release created them and will run for a little longer.
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -83,9 +83,11 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder checks whether an older release is still running, and if so records that in the catalog. It looks for a consumer that only
-// older releases create, which misses idle processes. Before changing a stream's retention, pass pending=true to find those too, in the
-// server's list of connections.
+// findOlder checks whether an older Sidestep release is still running, and if so records that in the catalog. It looks for a consumer that
+// only older releases create.
+//
+// An idle process may not have created that consumer. So pass pending=true before changing a stream's retention: findOlder then also
+// searches the server's list of connections.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())
@@ -98,8 +100,8 @@ func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.S
 		if err == nil {
 			err = b.expectOlder(ctx, b.olderHold())
 		}
-		// The older process that created this consumer may have exited. To find out, delete the consumer: a running process recreates it.
-		// Wait until the consumer has reached some age, so that this does not happen constantly.
+		// This consumer may be left over from a process that has exited. To find out, delete it: a running process would recreate it. Leave
+		// a recently created consumer alone, so that it is not deleted and recreated all the time.
 		if err == nil && anchor.TimeStamp.Sub(anchor.Created) > b.olderHold()/2 {
 			err = b.js.DeleteConsumer(ctx, i.Config.Name, anchorConsumer)
 		}

@@ -43,11 +43,10 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount is a new leader's progress in collecting the group's unacked records. Of those up to the sequence upTo, it counts how many
-// have arrived (held) and how many have not (missing).
+// recordCount is a new leader's progress in collecting the records that earlier leaders left unacked.
 type recordCount struct {
-	upTo          uint64
-	held, missing int
+	upTo          uint64 // the last stream sequence that was counted
+	held, missing int    // how many records have arrived, and how many have not
 }
 
 const (
@@ -90,8 +89,8 @@ func (m *member) Term() (term uint64, known bool) {
 // mayDeliver reports whether this member holds the lease and has finished recovery, so that its records are in log order.
 func (o *order) mayDeliver() bool { return o.phase.Load() == delivering && o.leads() }
 
-// arrived reports whether to keep a delivered record, which only the leader may do. If a gap in the delivery numbers shows that an earlier
-// delivery was lost, it starts a recovery. m.mu must be held.
+// arrived is called for each record from the broker. It returns false if we are not the group's leader, or are handing over, and so must
+// not keep the record. If an earlier record was lost on the way, it pauses Receive until that record is redelivered. m.mu must be held.
 func (o *order) arrived(meta metadata) bool {
 	if p := o.phase.Load(); p == waiting || p == yielding {
 		return false
@@ -220,8 +219,8 @@ func (o *order) recover() bool {
 		}
 		missing := o.countMissing(i.NumAckPending, i.Delivered)
 		if missing == 0 {
-			// By the broker's count we have all unacked records, but a NATS bug can make it forget some (see skipped.go). In a side log, we
-			// can find those by reading the stream directly.
+			// We have all the unacked records that the broker knows of. But NATS can forget that a record is unacked (see skipped.go). A
+			// side log stores only unacked records, so there we can find the forgotten ones by reading the stream.
 			if o.m.deletions != nil && o.m.adopt(o.ctx, i, i.Delivered.Stream, func() bool { return !o.lease.isHalfOver() || o.renew() }) != nil {
 				return false
 			}
@@ -230,13 +229,14 @@ func (o *order) recover() bool {
 			}
 			missing = 1
 		}
-		// Old servers may wait forever for the ack of a deleted record, so find such records and ack them. Skip this on newer servers,
-		// because it is risky: a failed read is reported as "no message", so we could ack a record that still exists.
+		// An old server may be waiting for the ack of a record that no longer exists, so look for such records and ack them. Do this only
+		// where necessary: a failed read looks the same as a deleted record, so we could ack a record that still exists.
 		if isBefore(o.m.b.nc.ConnectedServerVersion(), 2, 15, 0) {
 			search.advance(o.ctx, i)
 		}
 		if n > 1 {
-			// Give the broker time to redeliver the missing records. Until their ack timeout, a fetch returns only newer ones.
+			// Earlier fetches did not bring all unacked records. The broker redelivers them only when their acks time out, so wait a
+			// little.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)
 		}
 		o.fetch(missing)
@@ -252,9 +252,9 @@ func (o *order) countMissing(pending int, last jetstream.SequenceInfo) int {
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// Suppose 5 records were missing and 2 have arrived, but now only 1 is missing. Then the previous leader has acked 2 records late. Our
-	// buffer may contain copies of those, and counting them would end recovery too early. So nack the whole buffer: the broker redelivers
-	// only the records that are really unacked.
+	// The previous leader's acks can arrive late, after the broker has redelivered those records to us. We would still count our copies as
+	// unacked, and stop collecting too early. We can tell that late acks came in if the number of missing records fell by more than we
+	// received. In that case nack the whole buffer: the broker redelivers only the records that are really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -263,8 +263,10 @@ func (o *order) countMissing(pending int, last jetstream.SequenceInfo) int {
 	return max(0, pending-held)
 }
 
-// complete sorts the recovered records and starts delivering them. Call it when the broker's count shows that none is missing. Pass the
-// value that o.changes had before you asked the broker. complete returns false if the count may be out of date.
+// complete sorts the unacked records that a new leader has collected, and starts delivering them. Call it once the broker's count of
+// unacked records matches ours.
+//
+// It returns false if that count may already be out of date. To let it check, pass the value of o.changes from before you asked the broker.
 func (o *order) complete(last jetstream.SequenceInfo, changes uint64) bool {
 	m := o.m
 	m.mu.Lock()

@@ -21,8 +21,8 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// A process may create a consumer but fail to announce it to the stream's replicas (see markConsumer). So other processes announce the
-	// consumer too, while it is younger than markedWithin.
+	// markedWithin is how long a consumer counts as new. A stream's replicas must be told about a new consumer (see markConsumer). Its
+	// creator may fail to tell them, so other processes do it too.
 	markedWithin = 10 * time.Minute
 )
 
@@ -72,8 +72,8 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		// A full store must not keep the consumer from starting, because we need its acks to free space. Skipping the marker is safe: it
-		// only protects new records, and a full store accepts none.
+		// The store is too full to take this message. Let the consumer start anyway, because its acks will free space. That is safe: the
+		// message only keeps replicas from dropping new records, and a full store accepts none.
 		return nil
 	}
 	return err

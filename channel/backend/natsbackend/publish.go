@@ -77,8 +77,8 @@ func (b *Backend) checkAccepts(ctx context.Context, e entry) error {
 	return nil
 }
 
-// publishUncached rereads the log's catalog entry and then publishes. It is called when no stream accepts the log's subject, or
-// when the cached entry is sealed.
+// publishUncached rereads the log's catalog entry and then publishes. It is the slow path for a cached entry that may be out of date:
+// either no stream accepted the log's subject, or the entry says that the log is closed for writes.
 func (b *Backend) publishUncached(ctx context.Context, log string, r *backend.Record) error {
 	e, err := b.catalog.fetch(ctx, log)
 	if err != nil {

@@ -75,9 +75,8 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend subtracts bytes from what the broker may still send us. Call it for bytes received, and for bytes that the broker reports as
-// unused. At zero it drops the open pull requests, because the broker ends a request silently when its byte limit is met exactly. All
-// requests share one count, because a record does not say which request it answers.
+// spend subtracts from the bytes that the broker may still send us. Call it for bytes received, and for bytes that the broker reports as
+// unused. All pull requests share one count, because a record does not say which request it answers.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -85,6 +84,7 @@ func (d *pulls) spend(bytes int) {
 	if d.credit = max(0, d.credit-bytes); d.credit > 0 {
 		return
 	}
+	// The open requests have used up their bytes. Drop them, because the broker sends no notice when a byte limit is met exactly.
 	if d.forgotten = d.last; len(d.open) > 0 && !d.open[0].large {
 		d.open, d.asked = nil, 0
 	}
@@ -124,8 +124,8 @@ func (m *member) forget() {
 
 // expire gives up on stuck pull requests. If the oldest one gets no more heartbeats, all are presumed lost.
 func (m *member) expire(now time.Time) {
-	// After the broker ends a request, we wait for the records that it says it has sent. We may already have counted them against another
-	// request, because records carry no request ID. So stop waiting after pullEnding.
+	// The broker may have ended a request while we still expect records for it. Those may never come: records carry no request ID, so we
+	// may already have counted them against another request. Drop such a request after pullEnding.
 	d := &m.pulls
 	for i := 0; i < len(d.open); i++ {
 		if p := d.open[i]; p.ending && now.Sub(p.alive) > pullEnding {
@@ -145,7 +145,7 @@ func (m *member) expire(now time.Time) {
 	}
 }
 
-// ask requests more records if the member's window and buffer have space. m.mu must be held.
+// ask requests more records, if the limits on unacked records (m.window) and buffered bytes (m.buffer) allow it. m.mu must be held.
 func (m *member) ask() {
 	if m.err != nil || m.inbox == "" || m.order != nil && !m.order.mayDeliver() {
 		return
@@ -171,7 +171,7 @@ func (m *member) ask() {
 		}
 		m.pull(pull{batch: (free + 1) / 2, bytes: half})
 	case 1:
-		// Send a second request only once the first is at least half served.
+		// Avoid many small requests: send a second one only when the first has brought half of its records or bytes.
 		p := &d.open[0]
 		if (p.left > p.batch/2 && p.bytes > half/2) || free < m.window/8 {
 			return
@@ -183,8 +183,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one oversized record. Until Receive returns it, the record occupies one of a few slots that all subscribers share. So
-// askLarge does nothing unless a Receive is already waiting.
+// askLarge requests one record that is too large for the buffer. All subscribers share a few slots for such records. A record that nobody
+// reads would block its slot, so askLarge does nothing unless a Receive is already waiting.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -214,8 +214,8 @@ func (m *member) queueLarge() {
 	m.pullLarge()
 }
 
-// pullLarge requests one large record, with a short expiry because another consumer may get the record first. The caller must have
-// acquired the Backend.large semaphore.
+// pullLarge requests one oversized record. The request expires soon, because another subscriber may get the record first and leave us
+// waiting. The caller must have acquired the Backend.large semaphore.
 func (m *member) pullLarge() {
 	m.pulls.oversize = false
 	if !m.pull(pull{batch: 1, large: true}) {
@@ -224,9 +224,9 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge cleans up oversized records that nobody reads, for example because their Receive was canceled. Each one blocks a slot of the
-// shared Backend.large semaphore. If a record has been unread since the previous call, returnLarge frees its slot. In an unordered log it
-// also nacks the record. The caller must hold m.mu.
+// returnLarge runs periodically, and looks for oversized records that have sat unread since its previous run. That can happen when a
+// Receive is canceled. Each such record holds a slot of the Backend.large semaphore that other subscribers need, so returnLarge frees the
+// slot. m.mu must be held.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -311,8 +311,8 @@ func (m *member) status(msg *nats.Msg) {
 		return
 	}
 	undelivered, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
-	// The request has ended, but in a cluster its last records may still be on their way. The count of unsent records tells us how many to
-	// expect. On a single server, or if the count is missing, expect none.
+	// The broker has ended the request, and says how many of the requested records it did not send. In a cluster, the others may still be
+	// on their way. On a single server, or if the header is missing, expect no more records.
 	if err != nil || m.b.config.Replicas == 1 {
 		undelivered = math.MaxInt
 	}

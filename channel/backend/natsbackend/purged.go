@@ -51,8 +51,9 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll refills a purged catalog with the entries of all logs that this process knows. Pass the value that catalog.life had before the
-// purge. If it has changed, the catalog's whole stream was lost and recreated, and restoreAll does nothing.
+// restoreAll refills a purged catalog with the entries of all logs that this process knows. It does nothing if the catalog's stream was
+// lost and recreated, rather than just purged. To let it tell the difference, pass the catalog's generation (catalog.life) from before the
+// purge.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {

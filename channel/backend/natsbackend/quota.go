@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// By default a namespace reaches its quota when it uses as many bytes as the store still has free. One namespace can thus fill at
-// most half of the store, and there is always space for another. SetQuota can set a fixed limit instead.
+// By default, a namespace's quota equals the store's remaining free space. In an empty store of 100 GB, the first namespace can fill 50 GB,
+// the next one 25 GB, and so on. There is thus always space for another. SetQuota can set a fixed limit instead.
 //
 //	every 5 s: is more in use than free? --no--> nobody can have too much
 //	                  |yes
@@ -99,8 +99,8 @@ func (b *Backend) watchQuotas() {
 	}
 }
 
-// freeNow returns how many bytes the embedded server had free for new events when last measured. For an external or in-memory
-// server it returns math.MaxInt64.
+// freeNow returns the embedded server's last measured free disk space, minus the bytes reserved for events in flight. For an external or
+// in-memory server it returns math.MaxInt64.
 func (b *Backend) freeNow() int64 {
 	if s := b.config.Server; s != nil && !b.config.Memory {
 		return s.disk.free.Load() - s.disk.reserve

@@ -12,7 +12,7 @@ import (
 // The server reports no progress while it reads its streams at startup. We estimate the progress from the operating system's
 // count of bytes read by this process.
 
-// readingPoll is how often the progress is checked.
+// readingPoll is how often we check how much of its files a starting server has read.
 const readingPoll = 250 * time.Millisecond
 
 // readings is how many times a restarting server reads each stream after it was killed: once for the records, once for their

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// With fewer than fewAcks remembered acks, we simply forget them after a while. With more, we first ask the server which of them it has
-	// processed.
+	// A subscriber remembers its recent acks, so that it can recognize redeliveries. Normally it forgets them after a while. If it has
+	// fewAcks or more, it asks the server, and forgets only the acks that the server has processed.
 	fewAcks = 256
 	// maxRecentAcks limits the entries in each of the two maps of recentAcks.
 	maxRecentAcks = 1 << 19

@@ -13,9 +13,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// DeleteIf must block writes while it checks that a log is empty. It does so by removing the subjects of the log and its side logs from
-// their streams. We call this a fence. Publishers normally add a missing subject back, so the fence is also recorded in the catalog, where
-// they check for it (checkLive). Deleting the log and lifting the fence both compare-and-swap the catalog entry, so only one can succeed.
+// DeleteIf must block writes while it checks that a log is empty. We call this block a fence, and set it in two steps. First we mark the
+// log in the catalog. Then we remove the subjects of the log and its side logs from their streams. Without the mark, a publisher would just
+// add the missing subject back.
+//
+// Another process may remove the fence just as we delete the log. Both compare-and-swap the catalog entry, so only one succeeds.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -41,7 +43,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 
 func (e *entry) isFenced() bool { return e.State == sealed && e.Unfenced != "" }
 
-// fence seals a log temporarily in the catalog, and returns its entry. A log that is already fenced or deleted is left as it is.
+// fence marks a log in the catalog as temporarily closed for writes, and returns its entry. It changes nothing if the log already has that
+// mark, or is deleted.
 func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	for {
 		e, err := b.catalog.read(ctx, log)
@@ -76,7 +79,7 @@ func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Draine
 	return lifted, failed
 }
 
-// lift undoes the temporary seal set by fence. It returns errConflict if the entry has changed since it was read.
+// lift removes the temporary write block that DeleteIf put on a log. It returns errConflict if the entry has changed since it was read.
 func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	e.State, e.Unfenced = e.Unfenced, ""
 	e, err := b.catalog.write(ctx, e)

@@ -31,9 +31,9 @@ import (
 // consumer and only logs a warning (nats-server 2.15, Account.EnableJetStream). A recreated stream then has no consumers, so the
 // old records are dropped. Clustered servers are not affected, because the cluster's own log lists the streams.
 
-// repairFiles repairs the files in dir before a server reads them. It rewrites checksums that do not match their configuration,
-// and removes half-created or half-deleted consumers, which no client relies on. It returns an error naming any unreadable
-// configuration, because the server would start without that stream's records.
+// repairFiles fixes what a crash may have left in dir: outdated checksums, and half-created or half-deleted consumers. Call it before the
+// server starts. It fails if a stream's configuration is unreadable, because the server would otherwise start without that stream's
+// records.
 func repairFiles(dir string, log *slog.Logger) error {
 	streams, err := streamFolders(dir)
 	if err != nil {
@@ -90,8 +90,8 @@ func repairStream(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// repairConsumer handles a consumer whose checksum file is missing: it writes the file, or removes the consumer if it is incomplete. An
-// existing file is left alone, because the server writes a consumer's configuration only once and never verifies this checksum.
+// repairConsumer writes a consumer's missing checksum file, or removes the consumer if a crash left it incomplete. A checksum file that
+// exists needs no repair: the server writes a consumer's configuration only once, and never verifies its checksum.
 func repairConsumer(dir, key string, log *slog.Logger) error {
 	_, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFileSum))
 	if !errors.Is(err, fs.ErrNotExist) {

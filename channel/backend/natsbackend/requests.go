@@ -14,8 +14,8 @@ const (
 	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// Adding subjects to a stream is slow, because the server checks them against all other streams. So an update waits for other logs that
-	// are being created, to add their subjects too. It waits at most gatherLimit, plus as much again per gatherMany such logs.
+	// Adding subjects to a stream is slow, so we batch them: an update waits for the other logs that are being created. It waits up to 1 s
+	// (gatherLimit), plus another second for every 1,000 of those logs (gatherMany).
 	gatherLimit = time.Second
 	gatherMany  = 1000
 	// askTries is how many attempts ask() may make within one request's timeout.
@@ -93,7 +93,8 @@ func (c *callCounter) leave() {
 	}
 }
 
-// wait blocks until no call is in flight. With n calls in flight at the start, it gives up after limit * (1 + n/gatherMany).
+// wait blocks until no call is in flight, or until the limit has passed. Many calls need more time, so the limit is doubled if gatherMany
+// calls are in flight, tripled for twice as many, and so on.
 func (c *callCounter) wait(ctx context.Context, limit time.Duration) {
 	c.mu.Lock()
 	n, gone := c.n, c.gone

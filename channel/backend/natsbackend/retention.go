@@ -22,7 +22,8 @@ import (
 // both directions.
 
 const (
-	// downgradeHold is how long streams keep interest retention after Downgrade, to give the older release time to start.
+	// downgradeHold is how long we wait for an older release to start after Downgrade has prepared a rollback. During that time the streams
+	// keep interest retention, which the older release needs.
 	downgradeHold = time.Hour
 	// replicaSilence is how long a replica may be silent and still count as present. Replicas contact their leader every second.
 	replicaSilence = 3 * time.Second
@@ -33,12 +34,12 @@ var (
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 
-// trims reports whether we must delete acked records ourselves. If we left that to NATS, a replicated stream could lose unacked records too
-// (see the top of this file). Servers that Sidestep deploys have a fix for that, natsserver.Barriers.
+// trims reports whether we must delete acked records ourselves. If NATS does it (interest retention), a replicated stream can lose unacked
+// records too. The servers that Sidestep deploys are protected against this bug by natsserver.Barriers.
 func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
 
-// setRetention sets config.Retention for a replicated stream. A new stream (pass nil) gets the wanted policy. An existing stream gets it
-// only if convert is true and all replicas are up to date, and otherwise keeps its policy.
+// setRetention chooses between limits and interest retention for a replicated stream, and sets config.Retention. For a new stream, pass
+// nil. An existing stream keeps its current policy, unless convert is true and all its replicas are up to date.
 func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig, stream jetstream.Stream, convert bool) (err error) {
 	if !s.b.config.trims() {
 		return nil
@@ -140,7 +141,7 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 		}
 		converted = append(converted, s)
 	}
-	// The loop below warns if a node went down during the conversion. It takes replicaSilence until such a node shows as absent.
+	// The loop below warns if a node went down during the conversion. Wait first, because a dead node looks alive for a few seconds.
 	if len(converted) > 0 && !sleep.For(ctx, replicaSilence) {
 		return contextError(ctx)
 	}

@@ -58,15 +58,15 @@ type Server struct {
 	// stopSharing stops the batching of fsyncs on the current server. It needs no lock, as starts and shutdown never overlap.
 	stopSharing func()
 
-	// shards has one lock per stream. It keeps a stream update from overlapping with another update or with the creation of a consumer,
-	// during which the server reads the stream's configuration unlocked. A mutex is enough, because all clients are in this process.
+	// shards has one lock per stream, which keeps updates of that stream from overlapping. Creating a consumer takes the lock too, because
+	// the server then reads the stream's configuration without locking it. A mutex is enough, as all clients are in this process.
 	shards [shardCount]sync.RWMutex
 	fresh  sync.Once // clears the previous process's leases when the first client connects
 	late   *lateLogs
 	acks   *ackFiles
 
-	// creating lets DeleteIf wait for side logs that are being created (see spares.go). A creator holds the read lock from checking the
-	// main log until it has written the side log's catalog entry.
+	// creating is read-locked while a side log is being created, from the check of its main log until its catalog entry is written.
+	// DeleteIf takes the write lock to wait for those side logs, so that it can block writes to them too.
 	creating sync.RWMutex
 }
 

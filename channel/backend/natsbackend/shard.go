@@ -280,17 +280,15 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	return err
 }
 
-// Updating a stream's subjects is expensive, so each update also adds subjects that other logs may need later. These constants limit how
-// many it adds, and the time spent choosing them. See addOthers.
+// Updating a stream's subjects is expensive, so addOthers also adds subjects that other logs may need later. These are its limits.
 const (
-	othersTimes  = 4
-	maxOthers    = 400
-	othersWithin = time.Second
+	othersTimes  = 4           // one update may grow the subject list by this factor
+	maxOthers    = 400         // beyond this many subjects, the list grows only by a quarter
+	othersWithin = time.Second // the time allowed for choosing the subjects
 )
 
-// addOthers puts the subjects of other logs into a pending stream update, so that those logs will not need an update of their own. It
-// includes logs that expect few records only if quiet is true. It cannot reopen a sealed or deleted log, because the catalog shows that
-// state before the log's subject is removed. The caller must hold the stream's lock.
+// addOthers puts the subjects of other logs into a pending stream update, so that those logs will not need an update of their own. Pass
+// quiet=true to include rarely used logs (Log.Quiet). The caller must hold the stream's lock.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
 	limit := max(min(othersTimes*n, maxOthers), n+n/4)
@@ -298,6 +296,7 @@ func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet b
 		if len(subjects) >= limit || time.Since(began) > othersWithin {
 			return
 		}
+		// Do not reopen a log whose subject was removed to block writes. Such a log is marked in the catalog first, so stillTakes knows.
 		if !subjects[e.subject] && (quiet || !s.b.late.isQuiet(e.Incarnation)) && s.b.stillTakes(ctx, e) {
 			subjects[e.subject] = true
 		}
@@ -358,13 +357,12 @@ func (s *shard) note(ctx context.Context) error {
 	return err
 }
 
-// outdated reports whether a stream's configuration needs an update. That is so if the server has gained TTL support, if our size limits
-// have changed, or if an unreplicated stream still has limits retention, under which nobody would remove its acked records.
+// outdated reports whether a stream's configuration needs an update, because the server or our Config has changed.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.supportsTTL.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
 		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog) ||
-		is.Retention == jetstream.LimitsPolicy && s.b.config.Replicas == 1 && !s.b.config.OwnStore
+		is.Retention == jetstream.LimitsPolicy && s.b.config.Replicas == 1 && !s.b.config.OwnStore // nobody would remove acked records
 }
 
 func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
@@ -377,7 +375,7 @@ func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
 		Retention:  jetstream.InterestPolicy,
 		Discard:    jetstream.DiscardNew,
 		Duplicates: duplicateWindow,
-		// Needed so that the filler messages of anchor.go expire.
+		// The dummy messages that we publish to each stream (anchor.go) need a TTL.
 		AllowMsgTTL: true,
 		Replicas:    c.Replicas,
 		MaxBytes:    s.b.maxBytes,

@@ -67,8 +67,8 @@ func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]str
 	}
 	defer s.unlock()
 	began := time.Now()
-	// Rebuild the cache if it is flagged as stale or is too old. The catalog's tombstones expire after forgetAfter, so an incremental
-	// update could miss a deletion.
+	// Rebuild the cache if it is flagged as stale, or was last updated long ago. The catalog remembers a deleted log only for a limited
+	// time (forgetAfter), so reading just the newer entries could miss a deletion.
 	if s.doubt.Swap(false) || began.Sub(s.read) > forgetAfter/2 {
 		s.all, s.byLog, s.seen = make(map[string]entry), make(map[string][]string), 0
 	}
@@ -96,8 +96,10 @@ func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]str
 	return list(), nil
 }
 
-// belongs reports whether a side log's main log still exists. If not, it deletes the side log. A side log can be left over if a release
-// that predates side logs deleted the main log, or if its creator raced with the main log's deletion and then died.
+// belongs reports whether a side log's main log still exists. If not, it deletes the orphaned side log.
+//
+// Orphans have two causes. An old release that knows nothing of side logs may have deleted the main log. Or a process created the side log
+// just as the main log was deleted, and died before it could clean up.
 func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	main := backend.MainLog(e.Name)
 	if known, err := b.catalog.lookup(ctx, main); err == nil && known.Incarnation == e.Of {
@@ -137,7 +139,7 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 		return nil
 	}
 	if !backend.IsPartition(e.Name) {
-		// Create the side log's consumer here too, because the process that created the log may be slow or may have died.
+		// The process that created this side log should also create its consumer. Do not rely on that: it may be slow, or may have died.
 		_, group, _, _ := backend.ParseSideLog(e.Name)
 		if err := b.ensureConsumer(ctx, e, group); err != nil {
 			return adminError("make group "+group, err)

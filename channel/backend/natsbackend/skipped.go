@@ -28,7 +28,8 @@ func (b *Backend) deletesBeforeAck(e *entry) bool {
 	return e.Of != "" && !backend.IsPartition(e.Name) && b.config.trims()
 }
 
-// sideLogAt finds a side log by its subject. It considers only logs for which deletesBeforeAck is true, and returns nil if none matches.
+// sideLogAt returns the side log that has the given subject, or nil. It finds only side logs whose subscribers delete the acked records
+// themselves.
 func (b *Backend) sideLogAt(ctx context.Context, subject string) (found *entry, err error) {
 	_, err = b.listSideLogs(ctx, func() []string {
 		for _, e := range b.side.all {
@@ -44,7 +45,7 @@ func (b *Backend) sideLogAt(ctx context.Context, subject string) (found *entry, 
 // startOf returns the first stream sequence that a consumer wants.
 func startOf(c *jetstream.ConsumerInfo) uint64 { return max(c.Config.OptStartSeq, 1) }
 
-// firstUnacked returns the lowest sequence at which the consumer may have an unacked record. Normally that is just above its ack floor.
+// firstUnacked returns the stream sequence at which to start searching for a consumer's unacked records.
 func (b *Backend) firstUnacked(e *entry, c *jetstream.ConsumerInfo, floor uint64) uint64 {
 	if b.deletesBeforeAck(e) {
 		return startOf(c) // search from the start: NATS may have skipped unacked records below the ack floor
@@ -52,8 +53,10 @@ func (b *Backend) firstUnacked(e *entry, c *jetstream.ConsumerInfo, floor uint64
 	return floor + 1
 }
 
-// adopt recovers the records of a side log that NATS has wrongly skipped. It reads the stream up to the given sequence, and queues for
-// Receive each record that we do not have yet. Only one subscriber per group may do this, so it returns errConflict once hasLease is false.
+// adopt recovers side log records that NATS will never redeliver, because it wrongly counts them as acked. It reads the stream directly, up
+// to the given sequence, and queues for Receive each record that we do not have yet.
+//
+// Only one subscriber per group may do this, so the caller must hold a lease. adopt stops with errConflict once hasLease returns false.
 func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint64, hasLease func() bool) error {
 	walk := func(visit func(*holding)) (conflict error) {
 		err := m.b.browse(ctx, &m.entry, startOf(c), backend.Position{}, func(d *backend.Delivery) bool {
@@ -66,8 +69,8 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 			}
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			// We must build the ack subject ourselves. Put the consumer's latest delivery number in it. With an old number, the replicas
-			// that still count the record as unacked would ignore the ack.
+			// A record read directly from the stream comes without an ack subject, so we build one. It must contain the consumer's latest
+			// delivery number. With an older number, the replicas that still count the record as unacked would ignore the ack.
 			meta, reply := metadata{sequence: d.Offset, delivered: 2, stored: d.Stored}, m.ackSubject(d.Offset, c.Delivered.Consumer)
 			if m.err == nil && !m.handleDuplicate(reply, meta) {
 				visit(&holding{m: m, meta: meta, reply: reply, touched: time.Now(), msg: &nats.Msg{Subject: "adopted", Data: appendPacked(nil, &d.Record)}})
@@ -80,12 +83,13 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 	if err := walk(func(*holding) { found = true }); err != nil || !found {
 		return err
 	}
-	// The records that we found may already be deleted, if a former leader answered from outdated state. Wait, and then read again.
+	// Some stored records seem to have been skipped. But an outdated NATS node may have shown us records that are already deleted. Give
+	// that node time to notice that it no longer leads, and then read again.
 	if !sleep.For(ctx, stepDownPause) {
 		return contextError(ctx)
 	}
-	// Give up if the stream has interest retention. An older release may then be running, which acks records without deleting them. So a
-	// stored record is not necessarily unacked.
+	// We assume that every stored record is unacked. That is not true while an older release is running, because it acks records without
+	// deleting them. Interest retention means that such a release may be running, so give up.
 	if stream, err := m.b.shards[m.entry.shard].info(ctx, ""); err != nil || stream.Config.Retention != jetstream.LimitsPolicy {
 		return err
 	}
@@ -135,7 +139,8 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 			m.mu.Unlock()
 		}
 	case c.NumWaiting == 0 && c.NumAckPending == 0:
-		// Rewind the consumer to the first skipped record. It must be idle: a delivery during the reset would make it skip records again.
+		// Nobody is reading, so rewind the consumer to the first record that NATS skipped. This is safe only while the consumer is idle: a
+		// delivery during the reset would make NATS skip records again.
 		if err = s.command(ctx, "CONSUMER.RESET", c, fields{"seq": first.sequence}); err == nil {
 			s.b.config.Logger.Warn("NATS has skipped waiting events; their consumer was reset", "log", log.side.Name, "sequence", first.sequence)
 		}
@@ -149,16 +154,17 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 // isHalfOver reports whether less than half of the lease's TTL is left. It is also true if we do not hold the lease.
 func (l *lease) isHalfOver() bool { return time.Until(l.until) < l.ttl/2 }
 
-// isForgottenBy reports whether the member holds a record that the consumer no longer counts as unacked.
+// isForgottenBy reports whether NATS counts a record as acked although this subscriber is still working on it.
 func (m *member) isForgottenBy(c *jetstream.ConsumerInfo) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.holds(ackFloor(c)) > 0 || !lacksPending(c) && m.holds(c.Delivered.Stream) > c.NumAckPending
 }
 
-// deposeForgetful looks for a consumer whose leader reports a record as acked while we are still working on it. That NATS node has
-// forgotten the record, so we ask it to step down. The result says whether we asked any node. Rewinding the consumer would also bring the
-// record back, but would redeliver all acked records after it.
+// deposeForgetful looks for a NATS node that reports a record as acked while we are still working on it. It asks that node to step down as
+// the consumer's leader, because the other replicas still know that the record is unacked. It returns true if it asked any node.
+//
+// We do not rewind the consumer to the record, because that would also redeliver all the acked records after it.
 func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.ConsumerInfo) (asked bool) {
 	for _, m := range s.trim.members {
 		i := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == m.consumer })

@@ -11,8 +11,9 @@ import (
 // Each new side log needs a subject in its stream. Adding one is slow, because the server compares it with all other subjects. So we add
 // spare subjects in advance, each made from a random log ID (incarnation). A new side log then takes one of these IDs.
 //
-// Only an embedded server gets spares. A side log with a spare subject accepts records at once, even while DeleteIf is blocking writes. We
-// prevent that with a mutex (Server.creating), which works only if all clients are in one process.
+// Such a side log accepts records at once, so it could be missed by a DeleteIf that is just blocking writes. DeleteIf therefore uses a
+// mutex (Server.creating) to wait for side logs that are being created. A mutex works only within one process, so only an embedded server
+// gets spares.
 //
 // It is harmless if a spare is missing from the stream, because EnsureLog and Publish add a missing subject.
 const (
@@ -20,8 +21,8 @@ const (
 	sparesFrom  = 8   // a stream with fewer subjects gets no spares, because it is cheap to change
 )
 
-// takeSpare returns the unique ID for a new side log. If possible, it picks an ID whose subject was added to the stream in advance, which
-// saves a stream update. The caller must hold Server.creating.
+// takeSpare returns the unique ID for a new side log. A log's subject is derived from its ID. To save a stream update, takeSpare prefers an
+// ID whose subject was added to the stream in advance. The caller must hold Server.creating.
 func (s *shard) takeSpare() backend.Incarnation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -33,7 +34,8 @@ func (s *shard) takeSpare() backend.Incarnation {
 	return i
 }
 
-// addSpares adds spare subjects for future side logs, once takeSpare has run out. It adds half as many as the stream already has subjects.
+// addSpares adds subjects in advance, so that future side logs need no stream update. It waits until the previous supply has run out, and
+// then grows the stream's subject list by half.
 func (s *shard) addSpares(subjects map[string]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,8 +50,8 @@ func (s *shard) addSpares(subjects map[string]bool) {
 	}
 }
 
-// dropUnusedSpares removes the spare subjects that earlier processes added but never used. It needs the cached list of side logs to tell
-// which are in use, and does nothing until that list has been loaded.
+// dropUnusedSpares removes the subjects that earlier processes added in advance for side logs, but never used. It does nothing until the
+// list of side logs has been loaded, because only that list shows which subjects are in use.
 func (s *shard) dropUnusedSpares(subjects map[string]bool) {
 	side := &s.b.side
 	select {

@@ -63,14 +63,15 @@ type share struct {
 	keepUntil time.Time // earliest time to yield the lease
 }
 
-// join registers a subscriber to one partition of an ordered log. It lists this process in the catalog, so that it is assigned a share of
-// the partitions. It does not do so for partition 0: that may be the log's only partition, and then there is nothing to balance.
+// join registers a subscriber to one partition of an ordered log. It announces this process in the catalog, so that the process is assigned
+// a share of the log's partitions.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok {
 		return share{}
 	}
 	h := share{of: s, key: main + "\x00" + group, partition: partition, self: string(b.holder)}
+	// Partition 0 may be the log's only partition, with nothing to balance. Leave the announcement to the other partitions.
 	if partition == 0 {
 		return h
 	}
@@ -141,8 +142,8 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether we should hand over a partition that we lead, because it is assigned to another process. If we took over because
-// that process did not respond, we keep the partition for at least standInFor, so that some records get delivered.
+// mayYield reports whether we should hand over a partition that we lead to the process that it is assigned to. We may have just taken the
+// partition because its assigned process did not. We then keep it for a while (standInFor), so that some records get delivered.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)

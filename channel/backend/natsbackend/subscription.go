@@ -47,7 +47,7 @@ type member struct {
 	signal chan struct{}
 
 	mu sync.Mutex // guards the fields below
-	// held contains the records delivered to this member and not yet acked, keyed by stream sequence.
+	// held contains the records that this subscriber has received from the broker and not yet acked, keyed by stream sequence.
 	held map[uint64]*holding
 	// ready queues the unacked records that Receive has not returned yet.
 	ready      []*holding
@@ -60,7 +60,8 @@ type member struct {
 	waiting    int    // number of blocked Receive calls, plus one if a Rest callback is pending
 	resting    func() // the function passed to Rest, or nil
 	verifying  bool   // a check that the consumer still exists is in flight
-	// unproven is when we began waiting for the consumer's first message, which proves that it exists. It is zero once that has arrived.
+	// unproven is when we began waiting for the first response to our pull requests. It is zero once a response has arrived. If the wait is
+	// long, we check whether the consumer was deleted.
 	unproven time.Time
 	order    *order // nil unless the log is ordered
 	address  string // set by the first call to Address
@@ -255,7 +256,8 @@ func (h *holding) delivery() *backend.Delivery {
 	return d
 }
 
-// wake wakes one waiting Receive, and calls the function passed to Rest. m.mu must be held.
+// wake tells the reader that Receive may have something to return. It unblocks one waiting Receive, and runs the reader's callback if there
+// is one (see backend.Rester). m.mu must be held.
 func (m *member) wake() {
 	if wake := m.resting; wake != nil {
 		m.resting = nil
@@ -300,7 +302,8 @@ func (m *member) settle(h *holding) {
 	}
 }
 
-// markForTrim remembers an ack if NATS does not remove acked records itself. BrowseGroup then hides the record until trim removes it.
+// markForTrim remembers that a record was acked, if its stream keeps acked records. Our periodic cleanup removes the record later. Until
+// then, BrowseGroup hides it.
 func (m *member) markForTrim(h *holding) {
 	if m.deletions == nil && m.b.config.trims() {
 		m.b.shards[m.entry.shard].trim.acked(m.consumer, &h.meta)
@@ -462,7 +465,7 @@ func (m *member) tend(now time.Time) {
 	m.expire(now)
 	m.prove(now)
 	m.returnLarge()
-	// Prune the remembered acks only while connected. After a reconnect they are needed to recognize redeliveries.
+	// Do not forget our recent acks while disconnected. They may have been lost, and we must recognize those records when they come again.
 	if m.b.nc.IsConnected() {
 		m.forgetAcks(now)
 	}

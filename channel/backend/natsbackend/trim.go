@@ -52,7 +52,7 @@ type trimState struct {
 	pause         time.Duration
 }
 
-// localAck is an ack sent by this process. Times are Unix nanoseconds.
+// localAck is an ack sent by this process. It holds when the record was stored and when it was acked, in Unix nanoseconds.
 type localAck struct{ stored, acked int64 }
 
 type trimmedLog struct {
@@ -63,7 +63,8 @@ type trimmedLog struct {
 	adopting      *lease // the right to redeliver records that NATS skipped; nil until first needed
 }
 
-// acked remembers an ack so that its record can be removed. The server cannot tell us which records were acked out of order.
+// acked remembers an ack, so that the record can be removed even while an earlier record is still unacked. We must track this ourselves,
+// because the server reports only the sequence up to which everything is acked.
 func (t *trimState) acked(consumer string, m *metadata) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -73,7 +74,7 @@ func (t *trimState) acked(consumer string, m *metadata) {
 	if t.acks[consumer] == nil {
 		t.acks[consumer] = make(map[uint64]localAck)
 	}
-	// Cap the memory used. Forgetting an ack only delays the record's removal until all earlier records are acked too.
+	// Limit the memory used. If we drop an ack here, its record is just removed later, once all earlier records are acked too.
 	if acks := t.acks[consumer]; len(acks) < maxRecentAcks {
 		acks[m.sequence] = localAck{m.stored.UnixNano(), time.Now().UnixNano()}
 	}
@@ -102,8 +103,8 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns the acked records that come after an unacked one, where a purge cannot remove them. All the given consumers must have
-// acked them. The server does not report out-of-order acks, so it looks at the acks that this process sent before the given time.
+// stragglers returns the records that all the given consumers have acked, but that a purge cannot remove because an earlier record is still
+// unacked. The server does not report such acks, so stragglers relies on the acks that this process sent before the given time.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,8 +142,8 @@ func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstr
 	return readers
 }
 
-// lowestFloor returns the sequence up to which all the given consumers have acked. Pass the stream's last sequence, read before the
-// consumers were listed. It caps the result, because a consumer created since then may need the newer records.
+// lowestFloor returns the sequence up to which all the given consumers have acked. A consumer that was just created may be missing from the
+// list, and may need the newest records. So pass the stream's last sequence from before the listing: the result never exceeds it.
 func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	for _, c := range readers {
 		last = min(last, ackFloor(c))
@@ -169,8 +170,8 @@ func (b *Backend) trim() {
 		})
 		for n := range b.names.streams {
 			s := &b.shards[n]
-			// NATS can wrongly count records as acked while we are still processing them. We must notice before another process purges
-			// them, so check more often while this process consumes a channel's log from this stream.
+			// A NATS bug can mark a record as acked while we are still working on it, and another process would then purge the record.
+			// trimOnce detects this bug, so run it more often while we have unacked records of a channel's log in this stream.
 			holds := slices.ContainsFunc(s.trim.members, func(m *member) bool { return m.deletions == nil })
 			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && (holds || s.trim.hasAcks()) {
 				s.trim.last = time.Now()
@@ -253,7 +254,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	was, known := t.logs[subject]
 	now = was
 	now.readers, now.floor = len(readers), lowestFloor(readers, state.LastSeq)
-	// Look up whether the subject is a side log, and cache the result. Repeat that if it has no consumers: it may have been deleted.
+	// Find out whether this subject belongs to a side log, and cache the answer. A side log without consumers may have been deleted, so
+	// look it up again.
 	if !known || now.side != nil && len(readers) == 0 {
 		if now.side, err = s.b.sideLogAt(ctx, subject); err != nil {
 			return now, err
@@ -262,8 +264,8 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	switch {
 	case stream.Config.Retention != jetstream.LimitsPolicy:
 	case now.side != nil:
-		// NATS can wrongly count records as acked (skipped.go). So in a side log, purge only the records before the consumer's start.
-		// Subscribers delete the later records themselves.
+		// Subscribers of a side log delete each record that they ack. A record that is still stored is therefore unacked, even if NATS says
+		// otherwise (skipped.go). So purge only the records from before the consumer's start, which nobody will receive.
 		_, group, _, _ := backend.ParseSideLog(now.side.Name)
 		own := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == consumer(now.side.Incarnation, group) })
 		if own < 0 {

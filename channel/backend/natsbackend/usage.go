@@ -150,7 +150,8 @@ type owners struct {
 // readOwners updates the cache of which namespace owns each log. It reads only the logs created or deleted since its last call.
 func (b *Backend) readOwners() error {
 	o := &b.quota.owners
-	// Rebuild an old cache. The catalog's tombstones expire after forgetAfter, so an incremental update could miss a deletion.
+	// Rebuild the cache from time to time. The catalog remembers a deleted log only for a limited time (forgetAfter), so reading just the
+	// newer entries could miss a deletion.
 	if time.Since(o.read) > forgetAfter/2 {
 		*o = owners{of: make(map[string]string), read: time.Now()}
 	}

@@ -11,8 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// NATS before 2.11 silently ignores message TTLs, so leases and dummy messages would never expire. We detect such a server because it
-// drops AllowMsgTTL from a stream's configuration. In a mixed-version cluster, this check can give different results each time.
+// NATS before 2.11 silently ignores message TTLs, so our leases and dummy messages would never expire. We recognize such a server because
+// AllowMsgTTL is missing from the stream configuration that it returns. In a cluster of mixed versions, the result depends on which server
+// answers.
 
 // errNoTTL means that the server ignores message TTLs.
 var errNoTTL = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
@@ -67,8 +68,8 @@ func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamCo
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		// Send the request twice. After a restart, a node replays the first request only if it also finds a later one, which proves that
-		// the first was committed.
+		// Send the create request twice. A restarted node applies an operation from its Raft log only if a later entry shows that it was
+		// committed. The second request provides that later entry.
 		for range 2 {
 			_, _ = js.CreateStream(ctx, c) // Ignore errors: the update has succeeded, and this is only a precaution.
 		}
@@ -95,7 +96,8 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	if m.Sequence == o.revision {
 		return m.Sequence
 	}
-	// Start timing the TTL now, on the local clock. The holder renewed the lease before now, so our timer cannot run out too early.
+	// We see this revision of the lease for the first time, so start timing its TTL. The real TTL began earlier, when the revision was
+	// written, so our timer cannot run out too soon.
 	ttl, err := time.ParseDuration(m.Header.Get(ttlHeader))
 	if err != nil {
 		return 0
@@ -104,11 +106,12 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	return 0
 }
 
-// watchedLeases remembers how long other processes' leases have gone without renewal. We must watch a lease for a full TTL before we treat
-// it as expired. A subscription may end sooner, as during a move between backends, so the next one continues its timer.
+// watchedLeases remembers how long other processes' leases have gone without renewal. We treat a lease as expired only after we have
+// watched it for a full TTL. A short-lived subscription, as in a move between backends, would never get that far. So it saves its timer
+// here, and the next subscription resumes the timer.
 type watchedLeases struct{ bySubject sync.Map }
 
-// watchedFor is how long watchedLeases keeps a lease's timer for the next subscription.
+// watchedFor is how long watchedLeases keeps an entry that no new subscription has picked up.
 const watchedFor = 10 * time.Minute
 
 func (w *watchedLeases) leave(subject string, seen overdue) {

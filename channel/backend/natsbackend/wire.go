@@ -17,8 +17,7 @@ import (
 //	PUB <subject> <reply>|<headers> <size>        ---->    HPUB <subject> <reply> <headers> <size>
 //	MSG |<subject, less a byte> <sid> $JS.ACK.… <size>  <--  HMSG <subject> <sid> $JS.ACK.… <headers> <size>
 //
-// All other messages, such as the status of a request, are left alone. The lines follow the NATS
-// client protocol.
+// PUB, HPUB, MSG and HMSG are defined by the NATS client protocol. Messages that are not records pass through unchanged.
 type wire struct {
 	net.Conn
 	records bool // whether the connection carries records; if false, nothing is rewritten
@@ -43,11 +42,12 @@ type progress struct {
 }
 
 const (
-	// marker is added to a subject to signal that the payload starts with headers. No real subject contains this byte.
+	// marker tags a message whose headers travel through the NATS library as the start of its payload. We put it in the subject of an
+	// incoming message, and in the reply subject of an outgoing one. No real subject contains this byte.
 	marker = '|'
-	// maxLine is the maximum length of a protocol line (the server's default max_control_line is 4 KiB). wireRead is the smallest
-	// buffer that Read uses.
-	maxLine  = 8 << 10
+	// maxLine is the longest protocol line that we accept. It is twice the server's default limit (max_control_line).
+	maxLine = 8 << 10
+	// wireRead is the smallest buffer that Read uses.
 	wireRead = 16 << 10
 	// wirePiece is the size of one write. The connection counts as stuck if one write takes longer than stuckAfter.
 	wirePiece = 64 << 10
@@ -172,8 +172,8 @@ func unhead(line []byte) {
 	line[5] = marker
 }
 
-// fatal returns an error for a -ERR line that would make the library close the connection permanently. It returns nil if the
-// library continues or reconnects after the line.
+// fatal returns an error if this -ERR line would make the NATS library close the connection for good. Read then returns the error and hides
+// the line, so that the library sees a broken connection and reconnects.
 func fatal(line []byte) error {
 	text := strings.ToLower(strings.Trim(strings.TrimPrefix(string(line), "-ERR"), " '\r\n"))
 	for _, known := range []string{

@@ -25,11 +25,11 @@ type Group struct {
 // Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
-	// Purpose says where the records of From.Log go. If it is set, they go to the destination group's side log with this purpose. If it is
-	// "", they go to To.Log. That log must then be new, and nobody may read it until the move is done.
+	// Purpose, if set, sends the records of From.Log to a side log of the destination group. It is the last part of that side log's name.
+	// Without it, the records go to To.Log, which must be new and must have no readers until the move is done.
 	Purpose string
-	// Growing means that From.Log stays in use, and keeps getting new records that this group should not receive. Records stored after the
-	// move began are then acked without being copied. Purpose must be empty.
+	// Growing means that From.Log stays in use and keeps getting new records, which are not meant for this group. The move copies the old
+	// records, and only acks the new ones. It cannot be combined with Purpose.
 	Growing bool
 }
 

@@ -86,7 +86,7 @@ func compare(a, b backend.Position) int {
 
 // Options configures Carry.
 type Options struct {
-	// Only lists the positions of the records to move. If it is nil, Carry moves the current backlog, limited by the field Most.
+	// Only, if set, restricts Carry to the records at these positions. Otherwise Carry moves the current backlog, up to Options.Most.
 	Only map[backend.Position]bool
 	Most int64 // maximum number of records; 0 means no limit
 	// AtOnce is how many records are moved concurrently. With 0 they are moved one at a time, in order.

@@ -8,7 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// EnsureLog implements backend.Admin. It returns the log's incarnation on its home backend.
+// EnsureLog implements backend.Admin. During a move it also creates the log on the target backend. It returns the log's unique ID on the
+// current backend.
 func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (home backend.Incarnation, _ error) {
 	p := b.Place(l.Name)
 	for _, name := range p.takers() {
@@ -27,8 +28,8 @@ func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (home backend.In
 	return home, nil
 }
 
-// IsOrdered implements backend.OrderTeller by querying the log's home backend. It returns errors.ErrUnsupported if that backend
-// does not implement OrderTeller.
+// IsOrdered implements backend.OrderTeller by asking the backend that receives the log's new records. It returns errors.ErrUnsupported if
+// that backend does not implement OrderTeller.
 func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	m, err := b.open(b.Place(log).Home)
 	if err != nil {

@@ -17,14 +17,13 @@ import (
 type Config struct {
 	// Home returns the name of the backend that stores a log by default. Backend.Set overrides it.
 	Home func(log string) string
-	// Refused is called when a Publish fails because its log is missing or sealed. It must not block, and may be nil.
+	// Refused is called when a Publish fails because its log is missing or closed for writes. It must not block, and may be nil.
 	Refused func(log string)
-	// Copying, if set, is called before a record is copied to another backend. The copy counts as a new record there, so its stored
-	// payloads may have to be kept longer. If Copying fails, the copy is retried later.
+	// Copying, if set, is called before a record is copied to another backend. The record may refer to large event data in the payload
+	// store. The copy can outlive the original, so Copying may have to keep that data longer. If it fails, the copy is retried later.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left is needed only if one process may move a log without telling the others. It asks the broker whether the log has begun to move
-	// off the named backend. It must already return true by the time the log is sealed there. If Left is set, Backend.Step also blocks
-	// writes to each old side log while it checks that the side log is empty and deletes it.
+	// Left asks the broker whether a log has begun to move off the named backend. Set it only if one process may move a log without telling
+	// the others. It must already return true by the time the move blocks writes on that backend.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -139,7 +138,7 @@ func (b *Backend) Set(log string, p Place) error {
 	return nil
 }
 
-// Leave forgets the placement of a log that this process no longer uses.
+// Leave forgets which backends store a log. Call it when this process no longer uses the log.
 func (b *Backend) Leave(log string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -172,7 +171,7 @@ func (b *Backend) place(log string) Place {
 	return p
 }
 
-// Moving returns how many logs are moving from one backend to another, or still have to.
+// Moving returns how many logs are moving to another backend, or are waiting for their move to start.
 func (b *Backend) Moving() int { return b.MovingTo(b.home) }
 
 // MovingTo is like Moving, but uses the given function instead of Config.Home to decide where each log belongs.
@@ -191,9 +190,10 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold registers a Publish in flight, and returns which backends store the log. The caller must decrement the result's "publishers" when
-// done. A move waits for registered calls (see Joined). Otherwise the log could move away and back during a slow Publish, which could
-// reorder records.
+// hold counts a Publish as in flight, and returns which backends store the log. When done, call publishers.Add(-1) on the result.
+//
+// A move waits for these calls to end (see Joined). Otherwise a log could move from A to B and back to A during one slow Publish, and the
+// record could be stored out of order.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()
@@ -279,7 +279,8 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 		if !b.Place(backend.MainLog(log)).Equal(p.place) {
 			continue // the log moved during the publish, so retry
 		}
-		// Report the failure to Config.Refused. Skip a missing side log: that is normal, as side logs are created on demand.
+		// The log is missing or closed for writes, so tell Config.Refused. A missing side log is not worth reporting, because side logs are
+		// created on demand.
 		if b.refused != nil && (backend.MainLog(log) == log || errors.Is(err, backend.ErrSealed)) {
 			b.refused(backend.MainLog(log))
 		}
@@ -287,7 +288,7 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 	}
 }
 
-// left reports whether err suggests that the log has moved away. A move first seals the old log and later deletes it.
+// left reports whether err suggests that the log has moved away. A move first blocks writes to the old log, and later deletes it.
 func left(err error) bool {
 	return errors.Is(err, backend.ErrSealed) || errors.Is(err, backend.ErrNotFound)
 }
@@ -303,7 +304,7 @@ func (b *Backend) publish(ctx context.Context, member, log string, r *backend.Re
 	return b.confirm(ctx, log, member, err)
 }
 
-// Room implements backend.Publisher. It checks only the log's home backend.
+// Room implements backend.Publisher. It asks only the backend that receives the log's new records.
 func (b *Backend) Room(log string) error {
 	b.mu.RLock()
 	m := b.members[b.place(log).Home]

@@ -7,14 +7,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long idleCarriers keeps an unused subscription open. The move may never continue, for example if the channel is deleted.
-// Closing the subscription returns its records to the broker.
+// idleLimit is how long we keep a subscription open for the next step of a move between backends. That step may never come, for example if
+// the channel is deleted. Closing the subscription returns its unacked records to the broker.
 const idleLimit = 30 * time.Second
 
 // source says where a move copies records from: the old backend, the log and the consumer group.
 type source struct{ member, log, group string }
 
-// idleCarriers saves subscribing again and again. A move copies records in short rounds, and keeps its subscriptions here in between.
+// idleCarriers keeps subscriptions open between the steps of a move to another backend. Each step copies records only briefly, and would
+// otherwise have to subscribe again.
 type idleCarriers struct{ bySource sync.Map }
 
 type idleCarrier struct {
@@ -22,7 +23,7 @@ type idleCarrier struct {
 	limit *time.Timer
 }
 
-// take returns the Carrier that the previous round of copying saved, or a new one if there is none.
+// take returns a Carrier for copying records from the given source. It reuses the one from the move's previous step, if that is still open.
 func (all *idleCarriers) take(from source) *records.Carrier {
 	if left, known := all.bySource.LoadAndDelete(from); known {
 		if idle := left.(*idleCarrier); idle.limit.Stop() {
@@ -32,8 +33,8 @@ func (all *idleCarriers) take(from source) *records.Carrier {
 	return new(records.Carrier)
 }
 
-// leave saves c for the next round of copying, and closes it if none starts within idleLimit. An error from Close is ignored, because the
-// broker eventually redelivers unacked records.
+// leave keeps c open for the move's next step, and closes it if that step does not come within idleLimit. An error from Close is ignored,
+// because the broker eventually redelivers unacked records.
 func (all *idleCarriers) leave(from source, c *records.Carrier) {
 	idle := &idleCarrier{Carrier: c}
 	idle.limit = time.AfterFunc(idleLimit, func() {

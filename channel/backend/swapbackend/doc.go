@@ -30,14 +30,15 @@
 // # Goroutines
 //
 // While a log is on several backends, each subscription runs one goroutine per backend to forward deliveries, and one more
-// goroutine to retry failed subscribes. They exit when the placement changes or the subscription is closed. Close waits for them.
+// goroutine to retry failed subscribes. They exit when the log's Place changes or the subscription is closed. Close waits for them.
 //
 // # Decisions
 //
-//   - If two members report the same unique ID for a log, they are the same broker, and nothing is moved.
-//   - A process may still be reading from a member on which the moving process has already deleted the log. It then waits for the
-//     new placement instead of reporting the log as missing.
-//   - A new backend is opened before anything moves, and is rejected if it cannot hold the largest payload that stays in a record.
-//   - An unacked record in memory delays the end of its log's move. For an ordered log, it also delays reading the new member.
+//   - If two backends report the same unique ID for a log, they are the same broker, and nothing is moved.
+//   - A move may delete the old log while another process is still reading it. That process does not report the log as missing.
+//     It waits until it learns of the new backend.
+//   - A new backend is opened before anything moves. It is rejected if its records are too small for the event data that we store inline.
+//   - A move cannot end while a subscriber is still working on a record from the old backend. Until that record is acked, an ordered
+//     log is not read from the new backend either.
 //   - Brokers store partitions as side logs, so every release deletes, moves and counts them together with their log.
 package swapbackend

@@ -9,7 +9,7 @@ type expirer interface {
 	Expired() int64
 }
 
-// trimmer is a backend that removes acked records itself, because its broker does not.
+// trimmer is a backend that removes acked records itself, because its broker does not. Growing counts the logs where that keeps failing.
 type trimmer interface{ Growing() int }
 
 // Kept checks that the log's brokers keep records until they are acked. If one is known not to, the error explains how to fix it.

@@ -20,7 +20,7 @@ func (s *subscription) follow() {
 	}
 }
 
-// place returns the log's placement, and false if the log was deleted.
+// place returns which backends store the log, and false if the log was deleted.
 func (s *subscription) place() (p Place, is bool) {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
@@ -65,7 +65,7 @@ func (s *subscription) adapt() {
 	}
 }
 
-// joined reports whether the subscription has caught up with the log's current placement. b.mu must be held.
+// joined reports whether the subscription has switched to the backends that now store its log. b.mu must be held.
 func (s *subscription) joined() bool {
 	at := s.at.Load()
 	return at != nil && at.Equal(s.b.place(s.log))

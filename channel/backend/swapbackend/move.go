@@ -9,15 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Step performs one step of moving a log to the named backend, and returns the log's next placement. The caller persists that
-// placement, passes it to Set, and repeats until the placement is Place{Home: to}. Every step is idempotent, so another process
-// can resume after a crash. Step returns the placement unchanged if there is nothing to do yet.
+// Step performs one step of moving a log to the named backend. It returns a Place that says which backends store the log from now on. The
+// caller persists that Place, passes it to Set, and repeats until the result is Place{Home: to}. The Place is unchanged if there is nothing
+// to do yet. Every step is idempotent, so another process can resume after a crash.
 //
-// The groups argument must list all the log's groups, including any about to be removed. Every process that uses the log must
-// have applied the placement before the next step. Backend.Joined reports whether this process has; the caller must check the
-// others.
+// The groups argument must list all the log's groups, including any about to be removed. Before the next step, every process that uses the
+// log must have switched to the new Place. Backend.Joined checks this process, and the caller must check the others.
 //
-// A move that has started is always completed, even if the target has since changed, because sealing cannot be undone.
+// A move closes the old log for writes, which cannot be undone. So a started move is always completed, even if the target has changed.
 func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to string) (Place, error) {
 	p := b.Place(l.Name)
 	p.Ordered = l.Ordered
@@ -73,9 +72,11 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 }
 
 // release finishes a move off the oldest backend in p.Former. Once all records there are acked, it deletes the log there and returns p
-// without that backend. Side logs move first: an ordered log's consumer may have to read a whole side log before it acks anything.
+// without that backend.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
+	// Move the side logs first, or the main log might never drain. An ordered log's consumer may have to read a whole side log before it
+	// acks anything.
 	if carried, err := b.carrySideLogs(backend.ConfirmEmpty(ctx), l.Name, oldest); err != nil || !carried {
 		return p, err
 	}

@@ -9,9 +9,9 @@ import (
 type Place struct {
 	// Home is the backend that receives new records.
 	Home string `json:"home"`
-	// Next is the target of a move, or "". It receives new records as soon as the log is sealed on Home.
+	// Next is the backend that the log is moving to, or "". Publishers switch to it as soon as the move blocks writes on Home.
 	Next string `json:"next,omitempty"`
-	// Former lists the previous homes that still hold unacked records, oldest first.
+	// Former lists the backends that the log has moved away from, but that still hold unacked records. The oldest comes first.
 	Former []string `json:"former,omitempty"`
 	// Ordered is true if the log must be drained on one backend before it is read from the next.
 	Ordered bool `json:"ordered,omitempty"`
@@ -33,7 +33,7 @@ func (p Place) All() []string {
 	return all
 }
 
-// takers returns the backends that new records may go to, the home first.
+// takers returns the backends that new records may go to: the current one, and then the target of a move, if any.
 func (p Place) takers() []string {
 	if p.Next == "" {
 		return []string{p.Home}
@@ -70,8 +70,8 @@ func (p Place) Equal(q Place) bool {
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check rejects duplicate or unknown backend names. As an exception, p.Former may name an unknown backend if the log is unordered. The
-// records there cannot be read, but they do not block newer ones.
+// check rejects duplicate or unknown backend names. It tolerates an unknown backend that an unordered log has already moved away from. We
+// cannot read the records left there, but only an ordered log would have to wait for them.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

@@ -31,7 +31,8 @@ func (b *Backend) Exceeded() (all []*backend.QuotaError) {
 	return all
 }
 
-// StoreSize implements backend.StoreSizer by querying the log's home backend. It returns 0 if that backend is not a StoreSizer.
+// StoreSize implements backend.StoreSizer by asking the backend that receives the log's new records. It returns 0 if that backend is not a
+// StoreSizer.
 func (b *Backend) StoreSize(ctx context.Context, log string) (int64, error) {
 	m, err := b.open(b.Place(log).Home)
 	if err != nil {

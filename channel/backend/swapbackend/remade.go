@@ -9,12 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A process that has missed a move can recreate the log on its old backend. Nobody would read the records that it publishes there. Checking
-// for a move first is racy, because no broker can check and create atomically. So if the log may have been created, Publish checks
-// afterwards: it stores the record, and then asks Config.Left whether a move has begun. If so, Publish fails. If not, the record is safe,
-// because any later move will find it.
+// Suppose a log has moved from backend A to B, and one process does not know. That process can recreate the log on A and publish there,
+// where nobody reads. Checking for a move before creating the log is not enough, because the move could happen in between.
+//
+// So whenever the log may have been recreated, Publish checks after it has stored the record. If Config.Left says that a move has begun,
+// Publish fails. Otherwise the record is safe, because any later move will find it.
 
-// doubt tracks whether Publish must check that a log was not recreated on a backend that it has left. The zero value means yes.
+// doubt tracks whether a log may have been recreated on a backend after moving away from it. While that is possible, Publish must ask
+// Config.Left whether the log has moved. With the zero value, Publish asks.
 type doubt struct {
 	begun, ended atomic.Int64 // started and finished operations that may have created the log
 	cleared      atomic.Int64 // exceeds the counter "begun" once Config.Left has confirmed that the log has not moved
@@ -44,7 +46,8 @@ func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, er
 	return left, err
 }
 
-// EnsureLog creates the log's partitions. If that recreates a log that has moved to another backend, it blocks writes to the stray copy.
+// EnsureLog creates the log's partitions on this backend. It may then turn out that the log has already moved to another backend. Nobody
+// would read it here, so EnsureLog closes it for writes.
 func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	if m.b.hasLeft == nil || backend.MainLog(l.Name) != l.Name {
 		return m.ensurePartitions(ctx, l)
@@ -86,7 +89,7 @@ func (b *Backend) confirm(ctx context.Context, log, member string, err error) er
 	return nil
 }
 
-// IsBehind reports whether another process has moved the log away from the backend that this process still treats as its home.
+// IsBehind reports whether this process has missed a move: it still uses the log on a backend from which another process has moved it.
 func (b *Backend) IsBehind(ctx context.Context, log string) (bool, error) {
 	if p := b.Place(log); b.hasLeft != nil && p.Next == "" && p.Home == b.home(log) {
 		return b.hasLeft(ctx, log, p.Home)

@@ -25,8 +25,9 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll deletes a log on several backends. Writes must be blocked on all of them while drained() runs, so it nests one DeleteIf call
-// per backend. On the way, "groups" collects the log's groups, and "found" records whether any backend has the log.
+// deleteOnAll deletes a log on several backends. Writes must be blocked on all of them while drained() runs, so it recurses, nesting one
+// DeleteIf call per backend. Start with groups=nil and found=false. These two accumulate the log's groups, and whether any backend has the
+// log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {

@@ -62,7 +62,7 @@ func (b *Backend) sideLogsOnAll(ctx context.Context, members []string, of ...str
 	return slices.Compact(all), errors.Join(errs...)
 }
 
-// sideLogsOn returns the side logs on one backend. If logs are given, it may leave out the side logs of all others.
+// sideLogsOn returns the side logs on one backend. Pass main logs if you need only their side logs. The result may still include others.
 func (b *Backend) sideLogsOn(ctx context.Context, member string, of ...string) (logs []string, _ error) {
 	m, err := b.open(member)
 	if err != nil {
@@ -112,7 +112,7 @@ func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) er
 	return nil
 }
 
-// ensureAtHome creates a side log on its current home backend.
+// ensureAtHome creates a side log on the backend that receives its main log's new records.
 func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	m, err := b.on(b.Place(side).Home)
 	if err != nil {
@@ -140,14 +140,15 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 		if main != log {
 			continue
 		}
-		// Side logs are normally created on the new backend by the first copied record. A flag log is always empty (only its existence
-		// matters), so create it now.
+		// Normally, copying the first record creates the side log on the new backend. But some side logs are always empty, because their
+		// mere existence serves as a flag. Those must be created explicitly.
 		if strings.HasPrefix(purpose, backend.FlagPrefix) {
 			if err := b.ensureAtHome(ctx, side); err != nil {
 				return false, err
 			}
 		}
 		left, err := b.carryOne(ctx, m, source{member, side, group}, side)
+		// A process that does not know of the move may still publish here. Block writes, and copy once more before deleting the side log.
 		if err == nil && left == 0 && b.hasLeft != nil {
 			if err = b.SealAt(ctx, side, member); err == nil {
 				left, err = b.carryOne(ctx, m, source{member, side, group}, side)
@@ -187,8 +188,8 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 // carryOne moves records from an old backend to the named side log. It stops after carryTime, and returns how many records remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
-	// Readers of a side log expect the oldest or first due record to come first, so we normally copy one record at a time. In an ordered
-	// side log only the order within each key matters, so records without a key are copied concurrently.
+	// By default we copy one record at a time, because readers of a side log expect the oldest or first due record to come first. A side
+	// log with OrderedSuffix needs less: only records with the same key must stay in order. So its keyless records are copied concurrently.
 	if strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}

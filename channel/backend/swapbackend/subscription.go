@@ -17,7 +17,7 @@ import (
 const (
 	joinPause    = 100 * time.Millisecond
 	joinPauseMax = 5 * time.Second
-	// placementPoll is how often Receive checks for the new placement after a move has deleted the log on the old backend.
+	// placementPoll is how often Receive checks where a log has gone, after a move has deleted it on the old backend.
 	placementPoll = 10 * time.Millisecond
 )
 
@@ -62,7 +62,7 @@ type feed struct {
 	over        atomic.Bool // the log has left the backend, and was deleted there
 }
 
-// received remembers d's incarnation, so that acks can be routed back to this feed.
+// received remembers the log's unique ID on this backend. Every delivery carries that ID, so Ack can tell which backend it came from.
 func (f *feed) received(d *backend.Delivery) {
 	if f.incarnation.Load() == nil {
 		i := d.Incarnation
@@ -176,8 +176,8 @@ func (s *subscription) Rest(wake func()) bool {
 	return true
 }
 
-// Term implements backend.Leader: it identifies this consumer's current period as group leader. The term is unknown while a move makes it
-// read from several backends. That can happen to a side log, but never to an ordered main log.
+// Term implements backend.Leader by asking the backend that the subscription reads from. During a move, a side log may be read from several
+// backends, and Term then returns known=false. An ordered main log is always read from one backend at a time.
 func (s *subscription) Term() (term uint64, known bool) {
 	var from *feed
 	for _, f := range s.reading.Load().feeds {

@@ -123,8 +123,8 @@ func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	return suspects, err
 }
 
-// acquit finds out what became of each message whose tombstone may be false. It updates the map: the message is absent, still stored, or
-// really deleted.
+// acquit checks the messages that the server may have marked as deleted by mistake. It scans the blocks, and sets each message's state in
+// the map: "deleted" if it was also deleted properly, or else "stored" if the message is found. Otherwise the state stays "absent".
 func acquit(blocks []block, suspects map[uint64]verdict) error {
 	return each(blocks, func(e entry) {
 		v := suspects[e.sequence]

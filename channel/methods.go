@@ -33,7 +33,7 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	return epoch, err
 }
 
-// Hold returns the current table, and pins it until the caller calls Release on the View.
+// Hold returns the current routing table. The table counts as in use until the caller calls Release on it.
 func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
 // Observed returns the epoch (version number) of the oldest routing table that a publish or a delivery still uses. Once the
@@ -52,8 +52,8 @@ func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetK
 // Epoch returns the epoch of the current table, or 0 before the first Apply.
 func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
-// Edits returns the last two times at which this process saw the subscription's flow being edited. An edit can move waiting events to
-// another subscription, and the Observer is not told about that move.
+// Edits returns the last two times at which this process saw the subscription's flow being edited. Counts derived from the Observer may be
+// off after an edit, because waiting events can move to another subscription without being reported.
 func (d *Dispatcher) Edits(uid string) flow.Edits { return d.engine.Edits(uid) }
 
 // DeadLetters lists dead letters that are kept because they have no sink: see [letters.Store.DeadLetters].
@@ -122,8 +122,8 @@ func (d *Dispatcher) Continue(c *Channel, e *event.Event, header string) (*event
 	return d.engine.Continue(c, e, header)
 }
 
-// TryNow immediately retries the events that are backing off at the subscriptions selected by want, and returns their number. It
-// skips events that are queued by key in an Ordered channel, and events scheduled for later delivery.
+// TryNow cuts short the retry backoff of events at the selected subscriptions, and returns how many events that affects. It does not affect
+// events scheduled for later delivery, or the per-key queues of an Ordered channel.
 func (d *Dispatcher) TryNow(ctx context.Context, want func(*Channel, *Subscription) bool) (events int64, err error) {
 	return d.engine.TryNow(ctx, want)
 }
@@ -148,7 +148,7 @@ func (d *Dispatcher) State(uid string) (State, bool) { return d.engine.State(uid
 // Err returns an error that lists the subscriptions that currently cannot receive records, or nil.
 func (d *Dispatcher) Err() error { return d.engine.Err() }
 
-// Totals returns the sums of State.InFlight and State.Parked over all subscriptions.
+// Totals returns how many records are being processed, and how many of those are blocked on a dead letter sink or the backend.
 func (d *Dispatcher) Totals() (inFlight, parked int) { return d.engine.Totals() }
 
 // Statuses returns the status of each subscription that the given filter selects, in no particular order. It queries the backend
@@ -214,7 +214,8 @@ func (d *Dispatcher) TryAnswer(ctx context.Context, l *Link, e *event.Event) err
 	return d.waits.TryAnswer(ctx, l, e)
 }
 
-// ReportFailure is like TryAnswer, but reports that the step failed. The waiting event becomes a dead letter with the given reason.
+// ReportFailure handles a failure that a step posted to its callback URL. The event that was waiting for the callback becomes a dead letter
+// with the given reason. Errors mean the same as for TryAnswer.
 func (d *Dispatcher) ReportFailure(ctx context.Context, l *Link, reason string) error {
 	return d.waits.ReportFailure(ctx, l, reason)
 }
@@ -225,7 +226,8 @@ func (d *Dispatcher) GiveTime(ctx context.Context, l *Link, within time.Duration
 	return d.waits.GiveTime(ctx, l, within)
 }
 
-// DropNotice returns the helper that notifies waiting senders, and closes callback URLs, when a removed flow's events are dropped.
+// DropNotice returns a helper to use when dropping the events of a deleted flow. The helper tells waiting senders that no answer will come,
+// and invalidates the events' callback URLs.
 func (d *Dispatcher) DropNotice() DropNotice {
 	return DropNotice{Backend: d.engine.Backend, Claims: d.engine.Claims, Signer: &d.engine.Signer}
 }
@@ -258,9 +260,9 @@ func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled starts a scheduled workflow run. due is the time of this run, and next is the time of the following one. Until then,
-// repeated calls start no second run, even on other dispatchers that share the payload store. Events that clients post cannot interfere
-// with this deduplication.
+// StartScheduled starts the workflow run that is scheduled for the due time. Several dispatchers may call it for the same run, up to the
+// next scheduled time. Only one run starts, provided that they share a payload store. A client cannot suppress the run by posting an event
+// with the same id.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
@@ -324,19 +326,20 @@ func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 	return d.canceller.LearnMigrations(ctx)
 }
 
-// ShareVersions tells other processes which version of each flow this process has. Processes learn of a flow edit at different times. One
-// that is behind must not deliver events of the newer version, so those events wait for a process that is up to date.
+// ShareVersions tells other processes which version of each flow this process has. Processes learn of a flow edit at different times, and
+// an outdated process must leave the new version's events to one that is up to date.
 //
-// Each process must call it before switching from table former to next. They must all share their consumer groups and a payload store.
+// Call it before each change of the routing table, with the old and the new table. All processes must use the same consumer groups and
+// payload store.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }
 
-// ReleaseVersions declares that this process has the newest version of the flows selected by want. Their events then stop waiting for a
-// newer version (see ShareVersions). It returns false if no selected flow shares its versions between processes.
+// ReleaseVersions unblocks events that are waiting for a process with a newer version of their flow. It declares that this process's
+// version of each selected flow is the newest. It returns false if ShareVersions tracks none of these flows.
 func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *Subscription) bool) (found bool, _ error) {
 	return d.engine.ReleaseVersions(ctx, want)
 }
 
-// FlowsBehind counts the flows in which, within the last minute, an event had to wait because this process's version is outdated.
+// FlowsBehind counts the flows whose latest edit this process has not seen, and in which that held up an event in the last minute.
 func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }

@@ -14,10 +14,10 @@ import (
 //	            '--> cache, which makes room by dropping the least recently used payload
 //	out: the cache if it is there, else the store
 //
-// Cached data needs no verification, because it has not left the process since it was hashed. Every cached payload is also in the
-// store, except during an Upload.
+// Cached data needs no verification, because it has not left the process since it was hashed. Every cached payload is also in the store, or
+// is being uploaded to it.
 //
-// The bound covers all buffers, in use or free. A payload that does not fit is not cached.
+// The bound field limits the total bytes of all buffers, including unused ones. A payload that does not fit is not cached.
 type cache struct {
 	bound int
 
@@ -115,7 +115,7 @@ func (k *cache) evict() bool {
 	return false
 }
 
-// remove drops p from the cache. The caller must hold k.mu, as must callers of done().
+// remove drops p from the cache. k.mu must be held.
 func (k *cache) remove(p *cachedPayload) {
 	delete(k.byName, p.name)
 	k.used.Remove(p.element)
@@ -123,6 +123,7 @@ func (k *cache) remove(p *cachedPayload) {
 	k.done(p)
 }
 
+// done drops one reference to p, and recycles its buffer after the last. k.mu must be held.
 func (k *cache) done(p *cachedPayload) {
 	if p.users--; p.users == 0 {
 		size := cap(p.data)

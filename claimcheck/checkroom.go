@@ -263,7 +263,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 		defer rest.close()
 		src = rest
 	}
-	// Compute a MAC only if the payload is not cached, because reads from the cache are not verified.
+	// A MAC lets this process verify the payload faster than SHA-256 when reading it back. A cached payload needs no verification.
 	cached, mac := r.cache.begin(p.Length), (*macWriter)(nil)
 	if cached == nil {
 		mac = r.macs.begin()
@@ -283,8 +283,8 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	return c, nil
 }
 
-// lateFor returns a function that reports whether the upload of c is too slow and must fail. Once half of the TTL has passed, the payload
-// could expire and be deleted before its publisher renews it.
+// lateFor returns a function that reports whether an upload has taken too long and must fail. The payload's TTL runs during the upload. We
+// require half of it to be left, so that the payload cannot expire before its record is published.
 func (r *Checkroom) lateFor(c *Claim) func() bool {
 	return func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
 }

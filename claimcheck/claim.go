@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// Claim refers to a stored payload, and has the data needed to read and verify it. Claims are passed by value: Carry returns a
-// modified copy.
+// Claim refers to a stored payload, and has the data needed to read and verify it. Claims are passed by value.
 type Claim struct {
 	// Store is the id of the store that holds the payload.
 	Store string

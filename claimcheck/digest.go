@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// A payload and its trailer are stored as one object, so that neither can exist without the other:
+// A payload is followed by a trailer of hashes that verify its blocks. Both are in one object, so neither can exist without the other:
 //
 //	|  block 0  |  block 1  |  rest  | state 1 | state 2 | SHA-256 |
 //	'---------- payload, Size -------'---------- trailer ----------'
@@ -104,8 +104,7 @@ func blockIs(c *Claim, trailer []byte, at int64, block []byte) bool {
 	return len(block) == BlockSize && stateOf(h) == [sha256.Size]byte(trailer[i:i+sha256.Size])
 }
 
-// hashedStream hashes an incoming payload as it is read. It is a parallelHasher if the payload will be cached, and a readahead
-// otherwise.
+// hashedStream reads an incoming payload and hashes it on the way.
 type hashedStream interface {
 	// next returns the next bytes, which are valid until the next call. Like Read, it may return both bytes and an error. Once it
 	// has returned io.EOF, all bytes have been hashed.

@@ -42,19 +42,20 @@
 //
 // # Decisions
 //
-//   - A block is verified by checking that it takes SHA-256 from the stored state before the block to the stored state after it.
-//     Any other block that passed this check would be a hash collision.
-//   - The MAC key is generated at startup and never leaves the process, so the MAC detects changes as reliably as the hash. Other
-//     processes, links, ranges, processors without AES instructions and strict FIPS 140 mode use SHA-256.
+//   - We store SHA-256's intermediate state after each block of a payload. A reader can then verify a single block, by hashing it from the
+//     previous state and comparing the result with the next.
+//   - A process verifies the payloads that it stored itself with a MAC, which is faster than SHA-256. Nobody can forge the MAC, because its
+//     key never leaves the process. Links, ranges, processors without AES instructions and strict FIPS 140 mode use SHA-256.
 //   - A claim leaves the process only after its object is in the store: see Upload.
-//   - A renewal marker is written only when less than half of a payload's TTL is left, so most payloads cost one put and one
-//     delete. A put may take at most half of the TTL, or a sweeper could delete the payload before its record is published.
+//   - Extending a payload's lifetime writes a marker object. We do that only when less than half of the TTL is left, so most payloads cost
+//     one put and one delete. A put may take at most half of the TTL, or the payload could expire before its record is published.
 //   - Claims do not cross namespaces, so all readers of an object are in one namespace. Claims are signed with an HMAC, because
 //     dispatchers both sign and verify them.
 //   - A link serves one range per request, because each range costs a block. It sets Content-Security-Policy: sandbox, because
 //     payloads are untrusted.
 //   - To detect an unchanged answer, Store compares it block by block with the input's trailer before writing anything.
-//   - A former store is never recreated: an empty folder in place of a missing volume would make its payloads count as lost.
+//   - After a switch to a new store, the old store's folder is never recreated. Its volume may just be unmounted, and an empty folder would
+//     make its payloads count as lost.
 //   - Payloads and markers in a folder are synced only if the log is equally durable. Otherwise a sync would cost time and
 //     protect nothing.
 package claimcheck

@@ -50,18 +50,18 @@ func ListsOnceNotes(prefix string) bool {
 }
 
 const (
-	// maxSuccessions limits FirstNote's attempts to replace an obsolete note, in case other processes keep replacing it first.
+	// maxSuccessions limits FirstNote's attempts when it competes with other processes to replace an outdated value.
 	maxSuccessions = 16
 	// createTimeout is how long FirstNote waits for a note that another process is creating to become readable.
 	createTimeout = 10 * time.Second
 )
 
-// FirstNote lets concurrent callers agree on one text for a name: the first writer wins. If a text is already stored and the callback holds
-// accepts it, FirstNote returns that text. Otherwise it stores the given text for ttl, and returns it. This works across processes only if
-// the store supports Create.
+// FirstNote lets concurrent callers agree on one text for a name: the first writer wins. It returns the text that is already stored, if the
+// callback says that it is still valid. Otherwise it stores the given text for ttl, and returns it. This works across processes only if the
+// store supports Create.
 //
-// Stores have no compare-and-swap with which to replace an obsolete note. Instead, each caller tries to create a second object, named after
-// the hash of the obsolete note. Only one succeeds, and its text is then copied over the obsolete note.
+// Stores have no compare-and-swap with which to replace an outdated text. So each caller tries to create a second object, named after the
+// hash of the outdated one. Only one caller succeeds, and its text is then copied to the original name.
 func (r *Checkroom) FirstNote(ctx context.Context, namespace, name string, text []byte, ttl time.Duration, holds func([]byte) bool) ([]byte, error) {
 	object, err := noteObject(namespace, name)
 	if err != nil {

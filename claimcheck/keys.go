@@ -38,8 +38,8 @@ type signingKey struct {
 // Secret is a secret from which signing keys are derived.
 type Secret struct {
 	Bytes []byte
-	// RecordsOnly rejects download links signed with this secret, but still accepts record headers. Use it for a leaked secret, if those
-	// who have it cannot write records.
+	// RecordsOnly is for a leaked secret. Download links signed with it are rejected, but stored records stay readable. That is safe only
+	// if whoever obtained the secret cannot write to the broker.
 	RecordsOnly bool
 }
 

@@ -8,13 +8,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The journal also stores events and runs that wait for a rate or concurrency limit, because it can fetch any one of millions in constant
-// time. It does not enforce the limits: the caller decides when such a wait ends. The limits are named in a separate record header, so that
-// older releases can still parse the main header.
+// Events and workflow runs that are throttled by a rate or concurrency limit also wait in the journal. It suits them because it can fetch
+// any one of millions in constant time. The journal only stores them: its caller enforces the limits.
 const (
+	// linesHeader names the limits that a part waits for. It is separate so that older releases can still parse the part's main header.
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"
-	// limitedWait is the longest that a throttled call waits before it is queued again.
+	// limitedWait is the default timeout of a part that waits for a rate or concurrency limit. When it expires, the part is queued again.
 	limitedWait = 366 * 24 * time.Hour
 )
 
@@ -30,14 +30,14 @@ func LimitedPart(k Key, id string, now time.Time, lines string) Part {
 	return p
 }
 
-// WaitIn marks p as also waiting for a rate or concurrency limit. The argument is the encoded list of queues in which p waits.
+// WaitIn marks p as throttled. Each rate or concurrency limit has queues, and the lines argument encodes the ones in which p waits.
 func (p *Part) WaitIn(lines string) {
 	if p.Name, p.Lines = limitedName, lines; p.Deadline.IsZero() {
 		p.Deadline = p.Since.Add(limitedWait)
 	}
 }
 
-// IsLimited reports whether p waits for a rate or concurrency limit. It cannot rely on p.Lines, which older releases drop.
+// IsLimited reports whether p waits for a rate or concurrency limit. It tests p.Name, because older releases do not preserve p.Lines.
 func (p *Part) IsLimited() bool { return p.Role != "" && p.Name == limitedName }
 
 // Headers returns the record headers that encode p: p.Header(), plus one for p.Lines if that is set.
@@ -55,7 +55,7 @@ func linesOf(r *backend.Record) string {
 	return ""
 }
 
-// LimitedEvent returns the ID of the lease's first part, and reports whether that part has LimitedRole.
+// LimitedEvent reports whether c holds an event that is throttled by a rate or concurrency limit, and returns that part's ID.
 func (c *Claim) LimitedEvent() (ID, bool) { return c.parts[0].id, c.parts[0].id == limitedID }
 
 // Limited counts the keys and parts held back by a rate or concurrency limit. Leased parts count too.
@@ -83,8 +83,8 @@ func (x *index) has(k Key, id ID) bool {
 	return x.find(k, id) != 0
 }
 
-// Wake ends a part's wait before its deadline, and returns a lease on its key. It returns nil if the part is not there. It returns nil
-// with later=true if another task holds the lease, and the caller should then try again.
+// Wake lets the caller process a waiting part before its deadline. It returns a Claim, which gives exclusive access to the part's key, or
+// nil if the part does not exist. If someone else has claimed the key, Wake returns (nil, true), and the caller should try again.
 func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -17,15 +17,16 @@ const (
 	memoTimeout = 3 * time.Second
 )
 
-// Memo stores a journal's recently consumed parts outside its log. If it fails, the only effect is that a duplicate part may wait
-// again after a restart.
+// Memo persists the list of parts that were recently joined, so that their duplicates are still recognized after a restart. A failure loses
+// no event: at worst, a duplicate is taken for a new part.
 type Memo interface {
 	// Put replaces the memo's content.
 	Put(ctx context.Context, text []byte) error
 	Get(ctx context.Context) ([]byte, error)
 }
 
-// recall loads the consumed parts from the memo. Open calls it before reading the journal, so that older entries come first.
+// recall loads the saved list of already joined parts from j.Memo. The list must stay ordered by age, so Open calls recall before it reads
+// the newer entries from the journal.
 func (j *Journal) recall(ctx context.Context) {
 	if j.Memo == nil {
 		return
@@ -39,15 +40,15 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		// Treat the part as if we had read its "consumed" marker. If the journal holds a duplicate, Trim then writes a new marker.
+		// True means that the journal has already recorded this part as consumed. Any copy that we read from now on is a duplicate.
 		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize saves the list of recently consumed parts to j.Memo, so that duplicates are still recognized after a restart. It saves every
-// linger/2, because the journal's own "consumed" markers are trimmed after linger. Only Trim calls memorize.
+// memorize saves the list of recently consumed parts to j.Memo, so that duplicates are still recognized after a restart. The journal itself
+// keeps that information only for the linger period, so memorize saves twice per period. Only Trim may call it.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return

@@ -13,11 +13,11 @@ func MovedID(slot, slots int, former *Part) ID {
 	return newID(slot, slots, former.Key.String(), strconv.FormatUint(uint64(former.ID), 16))
 }
 
-// ErrTaken is returned by AddAnswer while the key is leased by Take. The caller should retry.
+// ErrTaken is returned by AddAnswer while the key's parts are being moved elsewhere. The caller should retry.
 var ErrTaken = errors.New("the wait is being moved")
 
-// Take leases a key before it is due, in order to move its parts elsewhere. It returns nil if the key is not waiting or is
-// already ready.
+// Take gives the caller exclusive access to the parts that wait under k, so that it can move them elsewhere. It returns nil if there are
+// none, if someone else has claimed them, or if they are ready to be joined.
 func (j *Journal) Take(k Key) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -29,13 +29,13 @@ func (j *Journal) Take(k Key) *Claim {
 	return c
 }
 
-// Moved is like Finish, but only for the given parts of a lease. The other parts keep waiting.
+// Moved removes the parts with the given IDs from the journal, once the caller has stored them elsewhere. c's other parts keep waiting.
 func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	// Close a key that serves only one join, now that its parts have moved. The exception is a callback answer that arrived before its
-	// event. The event will still come to this key, and must be able to wait here until it is moved too.
+	// A single-use key, such as a Parallel's, is now closed, so that further parts count as late. But a step's callback can arrive before
+	// the event that it answers is stored here. If we moved such a callback, the key must stay open for that event.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 

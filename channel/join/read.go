@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// Size returns how many parts the lease has, the bytes of their records, and the bytes of the largest record.
+// Size returns the number of parts in c, the total bytes of their records, and the bytes of the largest record.
 func (c *Claim) Size() (parts int, all, largest int64) {
 	for i := range c.parts {
 		size := int64(c.parts[i].size)
@@ -20,7 +20,7 @@ func (c *Claim) Size() (parts int, all, largest int64) {
 	return len(c.parts), all, largest
 }
 
-// Read returns the records of a lease's parts, in arrival order.
+// Read returns the records of the parts in c, in arrival order.
 func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error) {
 	all := make([]*backend.Record, len(c.parts))
 	for i := range all {
@@ -32,7 +32,7 @@ func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error)
 	return all, nil
 }
 
-// ReadPart returns the record of the lease's i'th part, in arrival order.
+// ReadPart returns the record of part i of c. Parts are numbered in arrival order.
 func (j *Journal) ReadPart(ctx context.Context, c *Claim, i int) (*backend.Record, error) {
 	r, err := j.recordOf(ctx, &c.parts[i])
 	if errors.Is(err, ErrMoved) {

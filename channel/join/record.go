@@ -56,8 +56,10 @@ func ParseKey(text string) (k Key, ok bool) {
 	return k, err == nil
 }
 
-// ID identifies a part within its key. Duplicates of a part have the same ID. From the lowest bit up, it holds the part's slot (8
-// bits), the number of slots (7), whether the key is single-use (1), and a hash.
+// ID identifies a part within its key. Duplicates of a part have the same ID.
+//
+// Bits 0-7 hold the index of the part's branch or event type (its slot). Bits 8-14 hold the number of slots in the join. Bit 15 is set if
+// the key is used for only one join. The remaining bits are a hash.
 type ID uint64
 
 // closed is a special ID that no real part has. Marking it as consumed records that the key's join is over for good.
@@ -70,7 +72,7 @@ func BranchID(branch, branches int, o Outcome) ID {
 	return newID(branch, branches, string(o)) | onceBit
 }
 
-// EventID identifies an event within a join that waits for "slots" event types. "slot" is the index of this event's type among them.
+// EventID returns the ID of an event in a Trigger's join. For the second of three joined event types, pass slot=1 and slots=3.
 func EventID(slot, slots int, source, id string) ID { return newID(slot, slots, source, id) }
 
 func newID(slot, slots int, texts ...string) ID {
@@ -78,10 +80,10 @@ func newID(slot, slots int, texts ...string) ID {
 	return ID(binary.BigEndian.Uint64(sum[:])<<16) | ID(slots&0x7f)<<8 | ID(slot&0xff)
 }
 
-// Slot returns the number of the part's branch or type.
+// Slot returns the part's index among the branches or event types that its join waits for.
 func (id ID) Slot() int { return int(id & 0xff) }
 
-// Slots returns the number of branches or types in the part's join.
+// Slots returns how many branches or event types the part's join waits for.
 func (id ID) Slots() int { return int(id >> 8 & 0x7f) }
 
 // once reports whether the part's key is single-use, so that no new join starts under it after the first has ended. That is the case for a
@@ -93,7 +95,7 @@ func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSl
 // Outcome is the result of a Parallel's branch, or of a Trigger's wait for one event type.
 type Outcome string
 
-// The values of Outcome. Missing and Lost are normally not stored, but set when the parts are read and joined.
+// The values of Outcome. Most are stored with the part. Missing and Lost are usually discovered only when the parts are joined.
 const (
 	Arrived  Outcome = "arrived"  // an event arrived
 	Unwanted Outcome = "unwanted" // the branch's filter rejected the event
@@ -109,18 +111,18 @@ type Part struct {
 	ID  ID
 	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late means that the join may already have ended without this part, for example by timing out. Late parts alone never produce a
-	// partial result. They are delivered only if they make up a complete join.
+	// Late means that the join may already have ended without this part, for example by timing out. If a key has only late parts, they are
+	// delivered only when none is missing, even if the join allows partial results.
 	Late    bool
 	Outcome Outcome
 	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.
 	Subject string
 	// Name is the name of the branch's step, or the event type. Reason is why the branch failed.
 	Name, Reason string
-	// Role is set if the part belongs to a workflow. What Keys holds depends on the part. For a run, it is the keys of the events that the
-	// run listens for. For an answer or event, it says which of the run's waits is meant. For an AnswerPart, it is the key under which the
-	// run waits.
+	// Role is set if the part belongs to a workflow.
 	Role Role
+	// Keys links workflow runs to what they wait for. A waiting run lists the keys of the events that it listens for. An answer or event
+	// made by PartFor names the wait that it ends. A step's callback, made by AnswerPart, holds the key under which its run waits.
 	Keys Keys
 	// Lines is the encoded list of the rate and concurrency limiter queues in which the part waits. WaitIn sets it.
 	Lines string

@@ -6,12 +6,12 @@ import (
 )
 
 const (
-	// bytesPerPart sets how many events may wait in joins: the memory budget divided by this, or 4,194,304 by default. Waiting events are
-	// not actually charged to the budget. If they were, they could leave no memory for reading the events that they wait for.
+	// bytesPerPart limits the events that wait in joins to one per 64 bytes of the memory budget (4,194,304 by default). They are not
+	// charged to the budget, because they could then leave no memory for reading the events that they wait for.
 	bytesPerPart = 64
 	// minParts is the lowest possible limit on waiting parts. It applies when the memory budget is small.
 	minParts = 100_000
-	// maxRememberedTotal is how many consumed parts all journals together remember.
+	// Journals remember the parts that they have joined, to detect duplicates. maxRememberedTotal limits these entries per process.
 	maxRememberedTotal = 2 * maxRemembered
 )
 
@@ -29,7 +29,7 @@ type namespaceCount struct {
 	journals int // guarded by Room.mu
 }
 
-// share is one journal's contribution to the counts in a Room. It is guarded by Journal.mu.
+// share counts the parts that one journal holds in memory, and adds them to the process-wide totals. Journal.mu guards it.
 type share struct {
 	room                *Room
 	name                string
@@ -54,7 +54,7 @@ func (r *Room) enter(namespace string) share {
 	return share{room: r, name: namespace, namespace: n}
 }
 
-// count updates the shared totals with the journal's current counts.
+// count records how many parts the journal now holds, and adjusts the totals of its namespace and of the process.
 func (s *share) count(waiting, remembered int) {
 	if s.left {
 		return
@@ -79,13 +79,13 @@ func (s *share) leave() {
 	}
 }
 
-// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. A namespace may add parts only while it uses
-// less capacity than remains free. So a single namespace can fill at most half, which leaves room for others.
+// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. To leave space for others, a namespace must
+// stop once it holds as many parts as there is still space for. A namespace on its own therefore stops at half of the capacity.
 func (s *share) hasRoom(budget int64) bool {
 	return s.namespace.waiting.Load() < max(budget/bytesPerPart, minParts)-s.room.waiting.Load()
 }
 
-// mayRemember returns how many consumed parts this journal may remember.
+// mayRemember returns how many already joined parts this journal may remember in order to detect duplicates.
 func (s *share) mayRemember() int {
 	others := int(s.room.remembered.Load()) - s.remembered
 	even := maxRememberedTotal / int(max(1, s.room.journals.Load()))

@@ -16,7 +16,7 @@ import (
 //	the answer of a link or a flow ------------------------> mailbox, slot 1
 //	an event --> the key of the listens that want it --+--> mailbox, slot 1, of each run that listens to that key
 //
-// A waiting run lists the event keys that it listens for. An event waits under its key until some run lists that key.
+// If no run is listening for an event yet, the event stays under its own key until one does.
 
 // Role says what a part represents for a workflow. It is empty in ordinary joins.
 type Role string
@@ -30,7 +30,7 @@ const (
 	HeardRole  Role = "heard"  // an event that has not been matched against the workflow's filters yet
 )
 
-// RoleNames returns the display names of the two things that a workflow's wait joins.
+// RoleNames returns display names for the two inputs of a workflow's join: the waiting run, and the answer or event that wakes it.
 func RoleNames() []string { return []string{"the run", "an answer or event"} }
 
 // Keys is a set of keys, concatenated into a string. Unlike a slice, it keeps Part comparable.
@@ -66,8 +66,8 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part that stores a waiting workflow run under the key "mailbox". Pass a different "wait" each time the run waits. It
-// determines the part's ID, and a repeated ID would be dropped as a duplicate.
+// RunPart returns the part that stores a waiting workflow run under the run's own key, its mailbox. The wait argument must be different
+// each time the run waits, or the new part is dropped as a duplicate.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -75,8 +75,8 @@ func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) P
 	}
 }
 
-// PartFor returns a part, with key k, that carries an answer or event to a workflow run. A run can wait for several calls and events at
-// once, and "name" says which of them this part is for. Parts with the same name, source and id count as duplicates.
+// PartFor returns a part that carries an answer or event to a workflow run. A run can wait for several things at once, so the name argument
+// says which one has arrived. Parts with the same name, source and id are duplicates.
 func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Time) Part {
 	return Part{
 		Key: k, ID: newID(1, 2, name.String(), source, id), Since: sent, Deadline: until, Outcome: Arrived,
@@ -144,13 +144,13 @@ func (x *index) stopListening(h handle) {
 	}
 }
 
-// mustTake reports whether a workflow run needs p in order to continue. If so, p is accepted even when the journal is full. The argument
-// "others" is the number of parts that p.Key already has.
+// mustTake reports whether p must be accepted even when the journal is full, because a workflow run cannot continue without it. The second
+// argument is the number of parts already waiting under p.Key.
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	// If the key is leased, the run was just woken and is going back to waiting. It replaces its own old part, so it needs no extra space.
+	// A run that was woken holds a lease on its key. When it waits again, it replaces its old part, and so needs no extra space.
 	case RunRole:
 		return x.leases[p.Key] != nil
 	case LetterRole:
@@ -169,7 +169,8 @@ func (j *Journal) Listeners(k Key) (mailboxes []Key) {
 	return mailboxes
 }
 
-// Post is like Add, but never returns a Claim. If the part ends a wait, Due is signalled. Post returns false if the join is full.
+// Post stores part p, and returns false if the journal has no space for it. If p completes its join, the caller does not process the
+// result. Post signals the j.Due channel, whose reader does that.
 func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken bool, _ error) {
 	j.mu.Lock()
 	ended, full := j.insert(p, r)
@@ -184,8 +185,10 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen extends lease c to the parts that have arrived under its key since the lease was taken. If c holds a workflow run, events that the
-// run listens for may not have been forwarded to that key yet. Widen then does nothing, and returns false.
+// Widen adds to c the parts that have arrived since its key was claimed.
+//
+// An event for a workflow run is first stored under a separate key, and then forwarded to the run's key. If such an event is still on its
+// way to c's key, Widen adds nothing and returns false. The caller may try again.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

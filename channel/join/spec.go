@@ -16,7 +16,7 @@ import (
 
 // Limits of a Spec.
 const (
-	// MaxSlots limits the branches of a Parallel, and the types of a Trigger.
+	// MaxSlots limits how many branches of a Parallel, or event types of a Trigger, one join can wait for.
 	MaxSlots  = 64
 	MinWithin = time.Second
 	MaxWithin = 365 * 24 * time.Hour

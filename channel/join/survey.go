@@ -25,8 +25,8 @@ func (s *Survey) SeeMark(r *backend.Record) bool {
 	return ok
 }
 
-// SeePart remembers p, and reports whether the caller should count it as one more waiting run. Of a Parallel's branches, only the first one
-// seen counts. SeePart ignores duplicates, and the answers and events that are sent to a waiting run.
+// SeePart remembers p. For callers that count waiting runs, it reports whether p adds one to the count. For example, three branch answers
+// in one join of a Parallel belong to the same run, so only the first returns true.
 func (s *Survey) SeePart(p *Part) bool {
 	if s.parts == nil {
 		s.parts = make(map[Key][]ID)
@@ -58,5 +58,6 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 // AwaitsAnswer reports whether p is a waiting workflow run, or an event that waits for its step's callback.
 func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
-// IsOfOneRun reports whether p is joined only with events of its own run, as with a Parallel's branches or a step's callback.
+// IsOfOneRun reports whether all inputs of p's join stem from the same original event. That is true for a Parallel's branches and for a
+// step's callback, but not for the events that a Trigger joins.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }

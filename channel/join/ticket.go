@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Ticket travels with an event through a Parallel's branch. It says which join gets the branch's answer, and as which branch. It is
-// attached when the event enters the branch, so neither a step's answer nor an edit of the Parallel can change that.
+// Ticket travels with an event through a Parallel's branch. It holds the branch's number, and the key of the join that gets the branch's
+// answer. Both are fixed when the event enters the branch, so neither a step nor an edit of the Parallel can misroute the answer.
 type Ticket struct {
 	Key              Key
 	Branch, Branches int
@@ -34,8 +34,8 @@ func (t *Ticket) Part(o Outcome, within time.Duration, now time.Time) Part {
 //	<flow>.<key>.<branch>.<branches>.<subject>.<entered, unix ms>.<spent>,...
 type Tickets string
 
-// maxTickets allows one ticket for the outermost Parallel and one for each level of nesting (flow.MaxReturns). Beyond that, the
-// oldest ticket is dropped.
+// maxTickets limits the tickets that an event carries: one for the outermost Parallel, and one per level of nesting (flow.MaxReturns).
+// Adding a ticket to a full list drops the oldest.
 const maxTickets = 1 + 8
 
 func prefixOf(flow string) string { return KeyOf(flow).String()[:12] + "." }
@@ -69,7 +69,7 @@ func (all Tickets) With(flow string, t Ticket) Tickets {
 	return Tickets(strings.Join(list[max(0, len(list)-maxTickets):], ","))
 }
 
-// AnySpent reports whether some ticket is Spent.
+// AnySpent reports whether any branch that the event is in has already reported a failure to its join.
 func (all Tickets) AnySpent() bool { return strings.Contains(string(all)+",", ".true,") }
 
 // Without returns the list without the flow's ticket.

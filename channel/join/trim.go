@@ -25,7 +25,7 @@ const (
 	trimWindow  = 256
 )
 
-// verdict is the decision on the record at the front of the journal.
+// verdict says what Trim does with the journal's oldest record.
 type verdict uint8
 
 const (
@@ -87,8 +87,8 @@ func (j *Journal) markAgain(ctx context.Context, parts []ref) error {
 	return j.CatchUp(ctx)
 }
 
-// settleFront acks up to "limit" of the journal's oldest records, and returns why it stopped. It unsubscribes before returning, because an
-// open subscription would keep the records from being moved to another backend.
+// settleFront acks the journal's oldest records, up to the given limit, and returns why it stopped. It unsubscribes before returning,
+// because an open subscription would block moving the log to another backend.
 func (j *Journal) settleFront(ctx context.Context, group string, limit int64, linger time.Duration, compact bool) (_ verdict, err error) {
 	sub, err := j.Backend.Subscribe(ctx, j.Log, group, backend.Options{Window: trimWindow})
 	if err != nil {
@@ -118,8 +118,7 @@ func (j *Journal) settleFront(ctx context.Context, group string, limit int64, li
 	return notYet, nil // the limit is reached; notYet makes the next Trim check for more records
 }
 
-// judge decides whether Trim acks a record, keeps it, or copies it to the end of the journal (relocate). A record to be copied is also
-// cached, so that it stays readable once the original is acked.
+// judge decides whether Trim acks a record, keeps it, or moves it to the end of the journal.
 func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -153,6 +152,7 @@ func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool)
 	case young:
 		return notYet
 	default:
+		// Keep the record in memory, because the index still points to the original, which is about to be acked.
 		j.x.cached[h] = &d.Record
 		return relocate
 	}

@@ -43,8 +43,8 @@ type Whole struct {
 	First Piece
 }
 
-// Assemble combines one or more parts, given in arrival order, into a Whole. names lists the join's branches or event types, and labels the
-// missing parts. If their number has changed since the parts arrived, a missing part is labelled with its index instead.
+// Assemble combines one or more parts, given in arrival order, into a Whole. The names of the join's branches or event types are used to
+// label the missing parts.
 func Assemble(parts []Piece, names []string) *Whole {
 	w := &Whole{First: parts[0]}
 	slots := w.First.ID.Slots()
@@ -73,7 +73,7 @@ func Assemble(parts []Piece, names []string) *Whole {
 	return w
 }
 
-// Late reports whether all the parts that arrived may have come after their join had ended; see Part.Late.
+// Late reports whether w consists only of stragglers: parts whose join may already have ended without them.
 func (w *Whole) Late() bool {
 	return !slices.ContainsFunc(w.Pieces, func(p Piece) bool { return p.Outcome != Missing && !p.Late })
 }
@@ -88,8 +88,8 @@ func (w *Whole) Names(o Outcome) (names []string) {
 	return names
 }
 
-// Event returns the joined event without its data. Joining the same parts always gives the same event id. The attribute that holds the join
-// key is named in by (Spec.By), and is copied from the first part.
+// Event returns the joined event without its data. Joining the same parts always gives the same event id. The second argument names the
+// attribute on which the events were joined, such as "orderid". The joined event gets that attribute too.
 func (w *Whole) Event(source, by string, now time.Time) *event.Event {
 	ids := []string{w.First.Key.String()}
 	for i := range w.Pieces {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Withdraw removes the parts in gone from their join for good. The parts in staying, which have the same key, wait on until their
-// deadlines. If someone holds a Claim on the key, that Claim ends.
+// Withdraw permanently removes some of a key's parts, and ends any Claim on the key. The first list holds the parts to remove. The second
+// holds the key's other parts, which keep waiting until their deadlines.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID
 	if gone[0].ID.once() {
@@ -27,7 +27,8 @@ func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	return nil
 }
 
-// Keep is like Release. Use it if a join seemed due, but no part has reached its deadline yet. The parts wait on until then.
+// Keep gives up claim c, and lets its parts wait until their own deadlines. Use it when a key was claimed, but reading its parts showed
+// that none has expired yet.
 func (j *Journal) Keep(c *Claim, parts []Part) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

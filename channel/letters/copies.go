@@ -12,12 +12,14 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Dropping a workflow's dead letter also deletes the run's files from the payload store. But after a crash, a second copy of the run may
-// exist and still need those files. The dead letter does not show that. So before a copy can arise, we write a note (a small object) to the
-// payload store. The files of a run with such a note are left to expire. We use PutGlobalNote, because older releases delete other notes
-// after a day.
+// A workflow run can have files in the payload store, and dropping its dead letter deletes them. But a crash can leave a second copy of the
+// run, which still needs the files.
+//
+// So before any operation that could duplicate a run, we write a small marker object (a note) to the payload store. The files of a marked
+// run are left to expire. The marker is a global note, because older releases delete other notes after a day.
 
-// copyNote returns the name of the note that marks e's run as possibly duplicated. It returns "" if dropping e would delete no files.
+// copyNote returns the name of the marker object which says that e's workflow run may be stored twice. The marker protects the run's files
+// in the payload store, so copyNote returns "" if there are none.
 func (st *Store) copyNote(s *flow.Step, e *event.Event) string {
 	if s.Workflow == nil || st.Codec.Claims == nil || e.Payload == nil && e.Get(payload.RenewAttribute) == "" {
 		return ""
@@ -35,10 +37,11 @@ func (st *Store) NoteCopy(ctx context.Context, s *flow.Step, e *event.Event) err
 	return nil
 }
 
-// ownsFiles reports whether dropping the dead letter e should delete its run's files. That requires that the run has no other copy.
+// ownsFiles reports whether dead letter e is the only copy of a workflow run that has files in the payload store. If so, the files can be
+// deleted with it.
 func (st *Store) ownsFiles(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	name := st.copyNote(s, e)
-	// A redrive may have left a second copy of the run. The mark that NoteCopy stored then may have expired, so assume a copy.
+	// A redrive can duplicate a run, and the marker that warns of this may have expired. So assume that every redriven run has a copy.
 	if name == "" || flow.RunOf(e).Redrives > 0 {
 		return false
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// This file finds the retained events that a ReplayChoice selects. If a flow's steps have changed, the events for one step may be
-// in the side logs of any other step of the flow; see flow.Step.Replayed.
+// This file finds the stored events that a replay should send. Editing a flow can reorder or remove steps, so a step's events may now be in
+// another step's side logs. We therefore search the side logs of the whole flow.
 
 // deliveredFlow holds the selected steps of one Sequence or Parallel, or a single standalone subscription.
 type deliveredFlow struct {
@@ -67,8 +67,8 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition splits each deliveredLog by the step that originally received its events. That is needed because a step takes over the side
-// logs of steps that were removed from the flow.
+// byPosition groups side logs by the step that originally received their events. When a step is removed from a flow, another step inherits
+// its side logs, so one input entry can become several.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -82,8 +82,8 @@ func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	return all
 }
 
-// retainingSteps returns the flows that c selects. logs maps the UID of every step that keeps events for replay to an empty deliveredLog,
-// which the caller fills in.
+// retainingSteps returns the flows to replay. It also returns an empty list of side logs for each step that keeps delivered events, keyed
+// by the step's UID. The caller fills in those lists.
 func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliveredFlow, logs map[string]*deliveredLog) {
 	v := st.Tables.Hold()
 	defer v.Release()
@@ -199,10 +199,11 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// After a flow edit, a step may have no record of its own for a run: a new branch, for example. It then gets a substitute (standsIn),
-	// such as the first branch's record. Substitutes are few, so we remember only their runs, and read the logs up to three times. Pass 1
-	// replays the regular records and lists the runs with a substitute. Pass 2 crosses off the runs that also have a regular record. Pass 3
-	// replays the substitutes of the remaining runs.
+	// A step that was added to the flow, such as a new branch, has no records of earlier runs. For those runs it gets a fallback
+	// (r.standsIn), such as the first branch's record.
+	//
+	// Remembering every run would take too much memory, so we read the logs up to three times. Pass 1 replays the step's own records, and
+	// lists the runs that have a fallback. Pass 2 crosses off the runs that pass 1 replayed. Pass 3 replays the remaining fallbacks.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {
@@ -244,7 +245,7 @@ type retainedFor struct {
 	standsIn bool // a fallback, used only if the run has no other record for the target step
 }
 
-// runAt identifies one run, by hash, at one step.
+// runAt is a map key that pairs the hash of a run's identity with the step to replay it to.
 type runAt struct {
 	run  join.Key
 	step *flow.Step

@@ -20,6 +20,6 @@
 //     records with a second consumer group that never acks would look like a hanging step.
 //   - Consecutive steps can pass an event on in memory, which saves a write per step. To keep that saving, only the first step's input is
 //     retained.
-//   - Replayed events are marked by an attribute, which reaches a step in every format. Sidecars would not copy it to answers, so
-//     replays bypass them.
+//   - Replayed events are marked by a CloudEvents attribute, because a step sees that in every encoding. Answers must carry the mark too.
+//     Sidecars would not copy it, so during a replay the dispatcher calls each step itself.
 package letters

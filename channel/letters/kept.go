@@ -106,7 +106,7 @@ func (k *kept) found(names []string) {
 	}
 }
 
-// Kept counts a stored dead letter e, which failed at dest, and periodically logs the step's count.
+// Kept logs that e has become a dead letter of step s. The log is rate-limited: each message says how many were added since the last.
 func (st *Store) Kept(s *flow.Step, e *event.Event, dest string, last *egress.Result) {
 	k := &st.kept
 	k.mu.Lock()

@@ -19,7 +19,7 @@ import (
 // This file lets a redrive complete a join that timed out. The timeout leaves a dead letter with the answers received so far. Each branch
 // that answers later leaves its own dead letter in the same log. The redrive merges those later answers into the first letter.
 
-// maxRejoined limits the total data of the dead letters that are merged into one event, because the merge happens in memory.
+// A redrive merges a timed-out join with the answers that came too late. It does so in memory, so maxRejoined limits their total bytes.
 const maxRejoined = 16 << 20
 
 // lateBranches tracks, during a redrive, the answers that reached their join after it had timed out. Each such answer is a dead letter of
@@ -32,7 +32,7 @@ type lateBranches struct {
 // lateLetter locates a dead letter. It includes the previous record's position, because a read starts after the given position.
 type lateLetter struct{ previous, at backend.Position }
 
-// joinKey returns the key of the incomplete join that l comes from, or "".
+// joinKey returns the join's key if l is the dead letter of an incomplete join, and "" for any other dead letter.
 func (l *Letter) joinKey() string {
 	if l.Event == nil || flow.ContextIn(l.Event).Joined != l.ID {
 		return ""

@@ -33,8 +33,8 @@ type DeadLetterQuery struct {
 
 const defaultDeadLetterLimit = 100
 
-// DeadLetters lists stored dead letters without removing them, oldest first within each subscription. Another process that lists
-// them at the same time may find fewer.
+// DeadLetters lists stored dead letters without removing them, oldest first within each subscription. If the backend is not a
+// backend.Browser, listing receives the records and then returns them, which briefly hides them from other processes.
 func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLetter, error) {
 	letters, err := st.Letters(ctx, LetterChoice{
 		Of: func(log string, s *flow.Subscription) bool {
@@ -63,12 +63,12 @@ type Letter struct {
 	Cause  flow.Cause
 	// Answered means that the step has run, and its answer could not be delivered.
 	Answered bool
-	// InJoin means that the event failed in a Parallel's branch, and the failure was reported to the Parallel's join. A redrive runs the
-	// branch again, but the new answer is in time only if the join still waits for another branch.
+	// InJoin means that the event failed in a Parallel's branch, and the Parallel's join was told so. The join no longer waits for this
+	// branch, so it may have ended by the time a redrive produces an answer.
 	InJoin bool
-	// For is the step that a redrive would call, or nil if there is none. After a flow edit, that may not be the step that stores the
-	// letter. Replaced is true if the failed step was removed, and the step in For replaces it.
-	For      *flow.Step
+	// For is the step that a redrive would call, or nil. After a flow edit, it may differ from the step whose log holds the letter.
+	For *flow.Step
+	// Replaced means that the failed step was removed from the flow, and a redrive would call its replacement.
 	Replaced bool
 	// Event is the step's input event, with the dead letter attributes added. It is nil if the record cannot be decoded.
 	Event *event.Event
@@ -78,11 +78,11 @@ type Letter struct {
 type LetterChoice struct {
 	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored matters after a flow edit, when a letter may be stored at one subscription although a redrive would call another. If Stored is
-	// set, Of tests the subscription that stores the letter. By default, Of tests the one that a redrive would call.
+	// Stored chooses which subscription is passed to the Of filter. After a flow edit, a letter may be stored at subscription A although a
+	// redrive would send it to B. The filter gets A if Stored is true, and B otherwise.
 	Stored bool
-	// Inner, if set, identifies the channels of flows that are called as a step of another flow. A dead letter in such a channel is
-	// included if Of selects the calling step.
+	// Inner, if set, extends the selection to nested flows. When a selected step calls another flow, its events may fail inside that flow.
+	// Those dead letters are included if Inner returns true for their channel.
 	Inner func(channel string) bool
 	// Fits, if set, filters individual letters.
 	Fits func(*Letter) bool
@@ -136,10 +136,10 @@ type letterLog struct {
 	name, channel string
 	sub           *flow.Subscription // only the UID is set if the subscription is no longer in the table
 	step          *flow.Step         // nil if the subscription is no longer in the table
-	// called is set if this log's flow is called by other flows. It reports whether the request selects the step that sent the event.
+	// called is set if this log belongs to a nested flow. It reports whether the event came from an outer step that the user selected.
 	called func(*event.Event) bool
-	// chooses reports whether the request selects the step to which a redrive would send a letter. It is nil unless the request selects
-	// only some of the flow's steps.
+	// chooses reports whether the user selected a step. It is set if only part of the flow is selected. A letter is then included only if
+	// its redrive would go to a selected step.
 	chooses func(*flow.Step) bool
 }
 

@@ -59,8 +59,8 @@ func (st *Store) moveRetained(s *flow.Step) error {
 	return err
 }
 
-// MoveRetained moves the events kept for replay in the named side log to the flow's first step. The log belongs to a removed step, and
-// number is that step's former position in the flow. Unlike Move, it works even if the step is no longer in any dispatcher's table.
+// MoveRetained hands a removed step's delivered events to the flow's first step, so that they can still be replayed. Pass the name of the
+// removed step's side log, and the step's former number in the flow. It works even if no dispatcher knows the step any more.
 func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
 	_, group, purpose, _ := backend.ParseSideLog(name)
 	p, _ := parsePart(purpose)

@@ -66,7 +66,8 @@ func (p part) compare(o part) int {
 	return cmp.Or(p.begin.Compare(o.begin), cmp.Compare(p.number, o.number), strings.Compare(p.purpose(), o.purpose()))
 }
 
-// partNow returns the first side log of the current time span. A span is 1/retainParts of keep, in whole seconds as in log names.
+// partNow returns the side log that starts the current time span. The retention period is divided into retainParts time spans, each of
+// which starts a new log. Spans are whole seconds, because they appear in the log's name.
 func partNow(keep time.Duration, large bool) part {
 	length := max(time.Second, (keep / retainParts).Truncate(time.Second))
 	return part{begin: time.Unix(time.Now().Unix(), 0).Truncate(length), length: length, large: large}

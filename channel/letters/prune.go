@@ -83,7 +83,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		// If the store was full, deleting this one log may have been enough. Clear full, and let the next pass check again.
+		// A full store justifies deleting only one log per call, since that may free enough space.
 		all, full = all-sizes[i], false
 	}
 	return nil
@@ -97,8 +97,8 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		// Without an average record size, there is no estimate. A log taken over from a removed step (p.from > 0) does not count either: it
-		// was filled under that step's own size limit.
+		// Skip the log if we know no average record size. Also skip a log inherited from a removed step (p.from > 0), because it should not
+		// count against this step's size limit.
 		if mean == 0 || p.from > 0 {
 			continue
 		}

@@ -23,9 +23,8 @@ import (
 //
 //	<log>//<uid>/dead-letters --> publish to <log>//<uid>/retry-redriven --> ack in dead-letters
 //
-// The event is always in one of the two side logs, and briefly in both. A crash at that moment leaves a dead letter that may be
-// redriven a second time. The engine reads retry-redriven like any other side log of waiting events. On an ordered channel, an
-// event with a key goes to the end of its key's queue instead.
+// If the process crashes between the publish and the ack, the dead letter remains and may be redriven a second time. The engine reads
+// retry-redriven like any other retry log. On an ordered channel, the event queues behind the waiting events that have the same key.
 
 // lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
@@ -34,8 +33,8 @@ const lettersAtOnce = 256
 // it returns. An event that is published afterwards therefore cannot overtake redriven events with the same key.
 const RedriveNotice = time.Second
 
-// redriveNumbers generates sequence numbers for redriven events. An ordered channel sorts the waiting events of a key by such numbers.
-// These are odd and the engine's are even, so they never collide.
+// redriveNumbers generates sequence numbers for redriven events. An ordered channel needs them to sort the waiting events of a key. The
+// engine gives other events even numbers, so this generator uses odd ones.
 type redriveNumbers struct {
 	mu   sync.Mutex
 	last uint64
@@ -123,8 +122,8 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 	return nil
 }
 
-// clearLog redrives or drops the selected dead letters among the first "count" of a side log. It stops after "limit" selected letters,
-// unless that is 0.
+// clearLog redrives or drops the selected dead letters of one side log. The count argument caps the letters examined, and the limit
+// argument caps the letters selected (0 means no limit).
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, limit int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
 	redrives := c.ending == flow.Redriven && l.step != nil
@@ -139,8 +138,8 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 			}
 			if letter := st.letterOf(rec, l); l.has(&c.choice, &letter) {
 				if o.Only[rec.Position()] = true; joins && c.late.add(&letter, previous, rec.Position()) {
-					// This letter is an answer that missed its join. It will be merged into the join's earlier letter, and must stay until
-					// the merged event is stored. So handle the letters one at a time.
+					// This answer came after its join timed out. Redriving the join's own dead letter, earlier in the log, will merge it
+					// in. Handle the letters one at a time, so that this one is not deleted before the merged event is stored.
 					o.AtOnce = 0
 				}
 			} else {
@@ -284,8 +283,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	// A client may be polling for the flow's answer, and now sees the failure. Clear it before publishing, because the new answer may
-	// arrive at once. A joined branch has nothing to clear: the client gets the join's answer, not the branch's.
+	// A client that polls for the flow's answer currently sees this failure. Clear it before publishing, because the new answer may arrive
+	// at once. If a branch reported the failure to its join (InJoin), the client never saw it, so there is nothing to clear.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}
@@ -303,17 +302,17 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 }
 
 // wouldSkipStep reports whether the event failed at a step that has since been removed, so that a redrive would skip that step.
-// ErrStepUnclear does not count. It means that no step failed: a flow edit left it unclear which step should get the event.
 func (l *Letter) wouldSkipStep() bool {
+	// With ErrStepUnclear, no step failed: after a flow edit, we could not tell which step should get the event.
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event failed at the filter of a Parallel's branch, and that filter has since been removed. l.Replaced
-// misses this if the letter was moved to another step, so the cause and the address that failed are checked too.
+// hasLostFilter reports whether the event failed at the filter of a Parallel's branch, and that filter has since been removed.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
 	}
+	// l.Replaced is false once the letter has moved to another step's log, so also check why and at which address it failed.
 	return l.Replaced || l.Cause == flow.StepRemoved || l.Attempts > 0 && l.Destination != egress.Display(l.For.Destination())
 }
 
@@ -338,8 +337,8 @@ func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error 
 	}
 }
 
-// revived builds the record that redrives a dead letter. If the step had already answered, the record only has that answer forwarded. Set
-// rejoined if addLate has merged late answers into the letter.
+// revived builds the record that redrives a dead letter. If the step succeeded and only forwarding its answer failed, the record tells the
+// engine to repeat just the forwarding. Pass rejoined=true if late branch answers were merged into letter.Event.
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
@@ -366,12 +365,12 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven prepares e for a redrive: it counts the redrive, and removes the old callback URL. If e failed because we lack the key that
-// signed its flow.Context, a redrive means "go on without that key". The unverified context is then dropped too.
+// redriven prepares e for a redrive: it increments e's redrive count, and removes the old callback URL.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++
 	if run.Late = (flow.LateAnswer{}); l.Cause == flow.OtherKey {
+		// We lack the key that signed e's context. By redriving, the operator chooses to continue without the unverified part.
 		run.Unverified = nil
 	}
 	return run.On(e)

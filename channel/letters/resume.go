@@ -67,7 +67,8 @@ func (k *replayCursor) checkEnd() error {
 	return nil
 }
 
-// handled marks one event of the replay as done, and updates the resume token in p. Pass the position just after that event.
+// handled marks one event as replayed, given the position just after it. Events finish out of order, so the resume token in p advances only
+// up to the first unfinished event.
 func (k *replayCursor) handled(at replayPosition, p *LetterProgress) {
 	for k.ahead[at.events] = at; k.ahead[k.sent.events+1].events > 0; delete(k.ahead, k.sent.events) {
 		k.sent = k.ahead[k.sent.events+1]

@@ -18,12 +18,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A channel with Retain keeps delivered events for replay (replay.go). A chain is a series of steps with no write in between:
+// A channel with Retain keeps delivered events for replay (replay.go). Consecutive steps that pass an event on in memory form a chain, and
+// only the chain's input is kept:
 //
 //	a chain succeeds --> publish its first event to <log>//<uid>/delivered-… --> ack its record
 //
-// Each side log covers a time span. To enforce the age and size limits, we delete whole side logs, without reading them. It also means that
-// a reader handles only a fraction of the retained events at a time.
+// Each side log covers a time span. That lets us enforce the age and size limits by deleting whole logs, without reading them. It also lets
+// a replay work through one small log at a time.
 //
 //	ns/c//<uid>/delivered-1761130800-10800-0         9:00 to 12:00, full
 //	ns/c//<uid>/delivered-1761130800-10800-1         9:00 to 12:00
@@ -33,7 +34,7 @@ import (
 // A payload that nothing else refers to is deleted with its side log. Other payloads are left to the sweeper. An event that
 // cannot be retained is acked anyway, because retention must never block delivery.
 const (
-	// retainParts is how many side logs share the retention period and the size limit. Old events are deleted one log at a time.
+	// retainParts is how many side logs a step's retained events are split into, so that the oldest eighth can be deleted as a whole.
 	retainParts = 8
 	// retainWait is the timeout for retaining an event. After a failure, retention is suspended for up to retainPause.
 	retainWait  = 5 * time.Second
@@ -82,8 +83,8 @@ type retainedLog struct {
 	records, all int64
 }
 
-// Delivery is a successfully delivered event that is to be kept for replay. If several steps ran with no write in between, it is the first
-// step's input.
+// Delivery is a successfully delivered event that is to be kept for replay. When consecutive steps pass an event on in memory, only the
+// first step's input is kept.
 type Delivery struct {
 	Event *event.Event
 	From  *backend.Delivery // the record that the event was read from
@@ -180,7 +181,7 @@ func (k *retained) currentPart(ctx context.Context, s *flow.Step, large bool) (p
 		if !exists && making == nil {
 			making = make(chan struct{})
 			l.making = making
-			// This cannot race with Running.Wait, because the goroutine that runs the calling task is in the same WaitGroup.
+			// Adding to the WaitGroup is safe even during Wait: our own goroutine is counted in it, so the counter is not zero.
 			k.store.Running.Go(func() { k.make(s, p, making) })
 		}
 		k.mu.Unlock()
@@ -241,8 +242,8 @@ func (k *retained) failed(s *flow.Step, large bool, err error) {
 	k.store.Observer.End(&flow.End{Ending: flow.Unretained, Log: s.Channel.LogName(), UID: s.UID})
 	k.mu.Lock()
 	l := k.log(s.UID, large)
-	// After a failure we stop retaining for a while, and events delivered meanwhile can never be replayed. So if the error is temporary,
-	// stop only for as long as the outage has lasted so far.
+	// After a failure we pause retention, and events delivered during the pause can never be replayed. So for a temporary error, start with
+	// a short pause and let it grow with the outage: after 2 s of errors, pause for 2 s.
 	if mayPass(err) {
 		l.away = cmp.Or(l.away, time.Now())
 		l.shut = time.Now().Add(min(time.Since(l.away), retainPause))

@@ -30,8 +30,8 @@ const (
 	// A dead letter log is checked ahead of schedule each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
-	// All dead letters together may fill 1/lettersPart of the store. The steps that have dead letters split that space evenly, as if there
-	// were at least minSharers such steps. Each step always gets at least DefaultDeadLetterBytes.
+	// Dead letters may fill half of the store (1/lettersPart), split evenly among the steps that have any. One step gets at most a quarter
+	// of that space (1/minSharers), but never less than DefaultDeadLetterBytes.
 	lettersPart = 2
 	minSharers  = 4
 	// defaultShare is how many bytes of dead letters a step may keep if the size of the store is unknown.
@@ -79,7 +79,7 @@ func (s *sizes) of(records int64) int64 {
 	return int64(float64(records) * float64(s.bytes) / float64(s.records))
 }
 
-// mostOf reports whether s covers at least 90% of the given number of records.
+// mostOf reports whether we have measured at least 90% of a log with the given number of records.
 func (s *sizes) mostOf(records int64) bool { return s.records >= records-records/10 }
 
 func (k *kept) stored(name string, bytes int64) {
@@ -223,14 +223,14 @@ func (k *kept) check(ctx context.Context, name string) error {
 	return k.store.carryHeld(ctx, log, uid)
 }
 
-// wouldPause reports whether the estimated size of the dead letters would pause the step, or keep it paused. If so, the caller reads the
-// whole log to get the exact size. To avoid repeating that read, wouldPause returns false for a paused step whose number of letters has not
-// changed since the last read.
+// wouldPause reports whether, by their estimated size, a step's dead letters take so much space that the step must be paused. If so, the
+// caller reads the whole log to get the exact size.
 func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(name)
 	if l.paused {
+		// If the number of letters is unchanged, return false to spare the caller from reading the log again.
 		return records != l.counted && float64(size) >= resumeBelow*float64(room)
 	}
 	return size >= room

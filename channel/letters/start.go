@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A step is paused when its dead letters fill their space, but that pause is not persisted. So a starting process must find those steps
-// again. Until then it calls no step at all, because any step might pass its answer directly to one that should be paused:
+// A step is paused when its dead letters fill their space. The pause is not persisted, so a starting process must find those steps again.
+// At first all steps wait, because a running step could pass its answer in memory to a step that should be paused:
 //
 //	all steps wait      until the broker has reported how many dead letters each has
 //	one step is paused  while its dead letters are measured, if there are enough that they might fill its share
@@ -56,7 +56,7 @@ func (k *kept) start() {
 	}
 }
 
-// pauseUncounted pauses the steps whose dead letter logs may be full. The set "asked" lets a retry skip the logs already checked.
+// pauseUncounted pauses the steps whose dead letter logs may be full. It adds each checked log to the map, so that a retry can skip it.
 func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error {
 	names, err := k.store.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {

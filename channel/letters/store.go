@@ -50,7 +50,7 @@ type DeadLetterLimits struct {
 // Defaults of the limits.
 const (
 	DefaultKeepDeadLetters = 7 * 24 * time.Hour
-	// DefaultDeadLetterBytes is a subscription's minimum share of the store for dead letters.
+	// DefaultDeadLetterBytes is the least space that a subscription gets for dead letters when no size limit is configured.
 	DefaultDeadLetterBytes = 64 << 20
 	// DefaultRetainBytes is how many bytes of a subscription's delivered events are kept.
 	DefaultRetainBytes = 1 << 30

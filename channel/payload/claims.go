@@ -177,9 +177,10 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome makes e's large data available to a record in the given channel. Data in memory or on the local disk is uploaded to the payload
-// store. Data that is stored in another namespace is copied to the channel's namespace. same is an optional stored payload: if its content
-// matches, it is reused and nothing is uploaded.
+// Rehome prepares a large event for publishing to a channel, by putting its data into the payload store under that channel's namespace. The
+// data may come from memory, the local disk or another namespace.
+//
+// The last argument is an optional stored payload that may have the same content. If it does, it is reused to save the upload.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

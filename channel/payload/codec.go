@@ -45,7 +45,7 @@ func (x *Codec) Decode(rec *backend.Record, log string) (*event.Event, error) {
 	return e, err
 }
 
-// ownerOf returns the channel that owns the payloads of a log's records. For the side log ns/c//uid/purpose, that is ns/c.
+// ownerOf returns the channel that a log belongs to, such as "ns/c" for the side log "ns/c//<uid>/dead-letters".
 func ownerOf(log string) string {
 	namespace, rest, _ := strings.Cut(log, "/")
 	name, _, _ := strings.Cut(rest, "/")
@@ -58,8 +58,8 @@ func (x *Codec) Attach(rec *backend.Record, log string, e *event.Event) {
 	x.readContext(rec, log, e)
 }
 
-// readClaim sets e.Payload from the record's payload reference (claim). With an invalid claim and no inline data, the payload is marked as
-// lost, not silently delivered empty.
+// readClaim sets e.Payload if the record refers to data in the payload store. If the reference is invalid and the record has no data of its
+// own, reading e.Payload fails. That keeps the event from being delivered empty.
 func (x *Codec) readClaim(rec *backend.Record, log string, e *event.Event) {
 	value := flow.HeaderValue(rec, claimHeader)
 	if value == "" {

@@ -21,10 +21,9 @@ import (
 //	record settled --> queue --- discardDelay ---> still one group, and the broker answers? --> delete
 //	                     '-- full: left to the sweeper                           '-- no: left to it, too
 //
-// Deletion is delayed because a record may be redelivered. Suppose a step echoes its input, so that the input record and the answer's
-// record share one payload. The process publishes the answer, and dies before acking the input. Within 10 s the input is redelivered and
-// needs the payload, although the answer may already be acked. If the input is redelivered after the delay, its payload may be gone, but
-// the event has then been fully processed.
+// The delay protects records that are redelivered. Suppose a step echoes its input, so that input record A and answer record B share one
+// payload. The process publishes B, and dies before acking A. Another process soon acks B, but A is redelivered up to 10 s later and still
+// needs the payload. If A comes back after the payload is deleted, nothing is lost, because B was processed.
 const (
 	discardDelay   = 30 * time.Second
 	finishDelay    = time.Second // replaces discardDelay at shutdown
@@ -63,8 +62,8 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last is set if, when the payload was queued, its channel was being removed and no other consumer group needed the record. The payload
-	// can then be deleted even after the channel is gone.
+	// last allows deleting the payload even if its channel no longer exists by then. It is set if the channel was already being removed,
+	// and no other consumer group needed the record.
 	last bool
 }
 
@@ -188,9 +187,7 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether the group that acked the record is the channel's only consumer group, so that nobody else needs the payload. This
-// cannot race with adding a group, because Channel.Shared is set before a second group is created. If Shared is still false, any new group
-// will start reading after this record.
+// alone reports whether the consumer group that acked the record is the channel's only one, so that nobody else needs the payload.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true
@@ -205,6 +202,7 @@ func (q *Discards) alone(d *discard) bool {
 	if d.Group == "" {
 		groups = 0
 	}
+	// A second group might be added right now. But c.Shared is always set first, so if it is false, that group starts after this record.
 	return len(c.Subscriptions) == groups && !c.Shared
 }
 
@@ -228,8 +226,8 @@ func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bo
 	}
 	return func(d *discard) bool {
 		k := key{d.Source, d.Group}
-		// The log or group no longer exists, so we cannot ask the broker about the ack. Delete the payload only if the whole channel has
-		// been drained and deleted.
+		// The broker cannot confirm that the record was acked, because its log or group is gone. The payload is safe to delete only if the
+		// whole channel has been drained and deleted.
 		if gone[k] {
 			return d.last && q.tables.Current().ByLog(d.Log) == nil
 		}

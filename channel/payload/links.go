@@ -80,9 +80,8 @@ type Handed struct {
 	Link, Owner string
 }
 
-// Returned handles a step's answer that contains one of our download links (dataref). It removes the link, which was meant for that step
-// only. If the answer has no data, the linked payload becomes its data. A dataref stays if Sidestep did not make it, or if the input event
-// already had it.
+// Returned removes our download link (the dataref attribute) from a step's answer, because the link was meant for that step only. If the
+// answer has no data, the linked payload becomes its data. A client's own dataref is left alone.
 func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*event.Event, error) {
 	if c == nil || reply == nil {
 		return reply, nil
@@ -112,7 +111,8 @@ func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*
 	return own, nil
 }
 
-// Referred is like Returned, for the answer of a shadow service. That answer is only compared, so its payload is never copied.
+// Referred removes our download link from a shadow service's answer. If the answer has no data, the linked payload becomes its data. The
+// payload is not copied, because a shadow's answer is only compared and then discarded.
 func (c *Claims) Referred(reply *event.Event, to Handed) *event.Event {
 	if c == nil || reply == nil {
 		return reply
@@ -169,6 +169,6 @@ func unusable(err error) error {
 	if errors.Is(err, event.ErrPayloadUnavailable) {
 		return fmt.Errorf("read what the answer's dataref leads to: %w", err)
 	}
-	// Do not wrap err: ErrPayloadGone would suggest that the current event's own payload is lost.
+	// Do not wrap err. It may be ErrPayloadGone, and callers would conclude that the step's input is lost, when only its answer is bad.
 	return fmt.Errorf("%w: its dataref leads to a payload that cannot be read (%s): answer with the data itself", egress.ErrReply, err.Error())
 }

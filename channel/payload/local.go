@@ -45,7 +45,7 @@ func uploadOf(p event.Payload) *claimcheck.Upload {
 	return nil
 }
 
-// Begun reports whether p was returned by Begin before its upload had finished.
+// Begun reports whether p is, or was, uploaded in the background by Claims.Begin.
 func Begun(p event.Payload) bool { return uploadOf(p) != nil }
 
 // AwaitStored waits until p's background upload, if any, has finished.
@@ -65,7 +65,7 @@ type Local struct {
 	files []*disk.SpoolFile
 }
 
-// Adopt makes l responsible for freeing the local copy that Claims.Begin made of p. Other payloads have no such copy.
+// Adopt takes ownership of the local copy that exists while p is uploaded in the background, if any. Release will free the copy.
 func (l *Local) Adopt(p event.Payload) {
 	if c, ok := p.(*claimed); ok {
 		l.upload = c.upload
@@ -73,14 +73,14 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach makes own, a payload just decoded from its record, read from the local copy that Adopt took over.
+// Attach redirects reads of the record's payload to the local copy, so that they need not wait for the upload. Call Adopt first.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload
 	}
 }
 
-// Keep is like Claims.Store, but uses the local spool if there is space.
+// Keep writes incoming data to a temporary file on the local disk. If there is no space, it uses the payload store.
 func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.Payload, error) {
 	f := c.spool.Create(in.Length, 1)
 	if f == nil {
@@ -131,7 +131,7 @@ func (l *Local) Enters(p event.Payload) {
 	l.input = p
 }
 
-// Release frees all copies.
+// Release frees all local copies of payloads that l holds.
 func (l *Local) Release() {
 	if l.upload != nil {
 		l.upload.Release()

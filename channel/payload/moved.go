@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord extends the lifetime of a record's payloads. Call it before copying the record. An expired payload survives only while a
-// record from before its expiry remains, so the new copy alone would not keep it alive.
+// RenewRecord extends the lifetime of a record's payloads. Call it before copying the record. The sweeper spares an expired payload only
+// while records older than the expiry exist. The copy has a new timestamp, so without a renewal it could lose its payload.
 //
-// It returns the reference to the event's stored data, if any. room is the payload store, or nil if that is not open yet.
+// It returns the reference to the event's stored data, if any. Pass a nil Checkroom if the payload store is not open yet.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {
@@ -28,8 +28,8 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 	return renewClaim(ctx, room, flow.HeaderValue(rec, claimHeader), ownerOf(log))
 }
 
-// Reassign is like RenewRecord, but also re-signs the claim for another channel's log. It does not support a record that carries a step's
-// answer as well as its input (see flow.Enclose).
+// Reassign prepares rec for a move to another channel's log. It extends the payload's lifetime, and signs the payload reference for the new
+// channel. It does not support records that hold both a step's input and its answer (flow.Enclose).
 func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, rec *backend.Record) error {
 	claim, err := RenewRecord(ctx, room, from, rec)
 	if claim == nil {

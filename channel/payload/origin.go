@@ -91,8 +91,7 @@ func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *
 	return x.Signer.AppendContext(headers, run.On(e), scope), nil
 }
 
-// readContext reads the flow.Context from a record's headers, and attaches it to the decoded event e. Set e.Payload first. A record without
-// a run header starts a new run. The caller must then fill in that run's ID (Run.Entry).
+// readContext reads the flow.Context from a record's headers, and attaches it to e. e.Payload must already be set.
 func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	run, err := x.Signer.RecordedContext(rec, e)
 	if err != nil {
@@ -100,12 +99,13 @@ func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	}
 	var named bool
 	if run.Run, named = flow.StoredRun(rec); !named {
+		// The record names no run, so it starts a new one. The caller must fill in the run's ID (Run.Entry).
 		run.Run = flow.NewRun(e, "")
 	}
 	run.Attach(e)
 }
 
-// AppendContextField adds e's flow.Context to the HTTP headers in fields, for a request with which a step of channel c sends e on.
+// AppendContextField appends e's flow.Context to a request's HTTP headers, so that the receiving dispatcher can continue the same run.
 func (x *Codec) AppendContextField(ctx context.Context, fields []event.Attribute, c *flow.Channel, e *event.Event) ([]event.Attribute, error) {
 	headers, err := x.appendContext(ctx, nil, c, e, c.Namespace)
 	for _, h := range headers {

@@ -13,8 +13,7 @@ import (
 // A payload reference (claim) with an unknown signing key may be forged, so we do not follow it. We do copy it to the event's next record,
 // so that it works again if the key is restored.
 
-// otherKeyError means that we lack the key that signed a payload reference. kind is event.ErrPayloadGone if the error comes from reading
-// the payload, and flow.ErrOtherKey otherwise.
+// otherKeyError means that we lack the key that signed a payload reference. It wraps event.ErrPayloadGone or flow.ErrOtherKey.
 type otherKeyError struct{ kind error }
 
 func (e otherKeyError) Unwrap() error { return e.kind }
@@ -23,7 +22,7 @@ func (otherKeyError) Error() string {
 	return "the claim to its data was signed with another key: bring that key back (--key, or the Secret sidestep-signing) and redrive it"
 }
 
-// OtherKey returns a flow.ErrOtherKey if the claim to p was signed with a key that we lack, and otherwise nil.
+// OtherKey returns a flow.ErrOtherKey if p is unreadable because we lack the key that signed its reference, and nil otherwise.
 func OtherKey(p event.Payload) error {
 	if l, _ := p.(lost); l.header != "" {
 		return otherKeyError{flow.ErrOtherKey}
@@ -31,8 +30,10 @@ func OtherKey(p event.Payload) error {
 	return nil
 }
 
-// brokerOf returns the Broker of a Trigger's log, or "" for any other log. A Trigger's record may hold a payload reference that is still
-// signed for the Broker. That happens if the signing key was unknown when the event was routed, so that we could not re-sign it.
+// brokerOf returns the Broker of a Trigger's log, or "" for any other log.
+//
+// Routing an event to a Trigger normally re-signs its payload reference for the Trigger's log. That is impossible while the original key is
+// missing. Callers therefore also accept references that are signed for the Broker.
 func (x *Codec) brokerOf(log string) string {
 	if c := x.Tables.Current().ByLog(ownerOf(log)); c != nil && c.Trigger != nil {
 		return c.Trigger.Broker
@@ -56,7 +57,8 @@ func (x *Codec) awaitsKey(header, log string) bool {
 	return ok && (owner == ownerOf(log) || owner == x.brokerOf(log))
 }
 
-// encodeOfOtherKey implements Encode for an event whose claim was signed with an unknown key.
+// encodeOfOtherKey encodes an event whose payload reference was signed with a key that we lack. It copies the reference unchanged, so that
+// it works again if the key is restored.
 func (x *Codec) encodeOfOtherKey(ctx context.Context, c *flow.Channel, e *event.Event, p lost, headers []backend.Header) (backend.Record, error) {
 	if !x.awaitsKey(p.header, c.LogName()) {
 		return backend.Record{}, p.why

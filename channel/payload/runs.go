@@ -20,7 +20,7 @@ type RunRenewer interface {
 	RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error)
 }
 
-// ClaimOf returns the claim for p, whether other records may refer to p, and whether p is in the store.
+// ClaimOf returns p's reference into the payload store, or stored=false if it has none. shared=true means that other records may use p.
 func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	c, stored := p.(*claimed)
 	if !stored {
@@ -29,7 +29,8 @@ func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	return c.claim, c.shared.Load() || c.retained.Load(), true
 }
 
-// Claimed wraps a claim as an event.Payload. Set lent if the caller still needs the data, so that acking an event never deletes it.
+// Claimed returns an event.Payload that reads the stored data behind a claim. A payload is normally deleted after its event is acked. Pass
+// lent=true to prevent that.
 func (c *Claims) Claimed(claim claimcheck.Claim, lent bool) event.Payload {
 	p := &claimed{claims: c, claim: claim, lent: lent}
 	p.shared.Store(lent)

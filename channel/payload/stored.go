@@ -132,8 +132,8 @@ func Object(p event.Payload) string {
 	return ""
 }
 
-// Retainable reports whether an event with payload p can be kept for replay. It cannot if the event was read before Retain was turned on.
-// Nothing then protects p from being deleted when another record that refers to it is acked.
+// Retainable reports whether an event with payload p can be kept for replay. A stored payload must be protected from early deletion, and
+// gets that protection when its record is read. It may lack the protection if Retain was turned on only afterwards.
 func Retainable(p event.Payload) bool {
 	stored, ok := p.(*claimed)
 	return !ok || stored.shared.Load() || stored.retained.Load()

@@ -20,7 +20,7 @@ type Tracker struct {
 	moved     []moved
 }
 
-// moved remembers that Rehome has stored some data for a log, so that it does not store that data again.
+// moved caches the result of one upload to the payload store, so that the same data is not uploaded twice for one log.
 type moved struct {
 	data *byte         // identifies the source if it was in memory
 	from event.Payload // identifies the source if it was a payload
@@ -39,7 +39,8 @@ func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	return nil
 }
 
-// Answered tracks the payload that was stored for a step's reply, so that Release can delete it if no record refers to it.
+// Answered takes the payloads of a step's input and of its reply. If the reply's payload is new, it is tracked, so that Release can delete
+// it if it is never published.
 func (p *Tracker) Answered(entering, reply event.Payload) {
 	r, ok := reply.(*claimed)
 	if !ok {
@@ -51,7 +52,7 @@ func (p *Tracker) Answered(entering, reply event.Payload) {
 	p.made = append(p.made, r.claim)
 }
 
-// Publishing records that a record referring to x is about to be published, whether or not that will succeed.
+// Publishing protects x from deletion. Call it before publishing a record that refers to x, since even a failed publish may store it.
 func (p *Tracker) Publishing(x event.Payload) {
 	if c, ok := x.(*claimed); ok {
 		p.published = append(p.published, c.claim.Object)
@@ -65,8 +66,8 @@ func (p *Tracker) Withdraw(x event.Payload) {
 	}
 }
 
-// ReleasePart queues part for deletion. part is the payload of an event that a join has consumed, and own is the payload of the record
-// being processed. If part is that payload, or that of a step's answer, it is left to Release.
+// ReleasePart queues an event's payload for deletion after a join has consumed the event. It skips the payloads that Release handles: the
+// current record's (the last argument), and those stored for steps' answers.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {
@@ -75,8 +76,8 @@ func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	}
 }
 
-// Release queues for deletion the payloads that no record needs any more. Call it once the input record is acked or returned to the broker.
-// The arguments own and from are that record's payload and location.
+// Release queues for deletion the payloads that no record needs any more. Call it once the input record is acked or returned to the broker,
+// and pass that record's payload and location.
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -103,8 +104,8 @@ func (p *Tracker) Owns(x event.Payload) bool {
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is like Claims.Rehome, but avoids storing the same data twice. A second call for the same data and channel reuses the first
-// result. If the step echoed its input, the input's payload (own) is reused. On error, Rehome returns e unchanged.
+// Rehome puts e's large data into the payload store, so that e can be published to the given channel. It uploads the same data only once
+// per channel. The last argument is the step's input payload, which is reused if the step echoed it. On error, e is returned unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

@@ -9,8 +9,10 @@
 // Events for a shadow are held in memory. Their payloads stay in the payload store, and are not deleted while the shadow needs them.
 //
 // The dispatcher calls a shadow after the step has answered. Mirroring traffic in a proxy would not do: it could not pair up the answers,
-// and would mirror every retry. Shadows use separate connections, so that they cannot slow down a step on the same host. The dispatcher
-// also calls a shadowed step itself, because it does not see the events that sidecars pass from step to step.
+// and would mirror every retry. Shadows use separate connections, so that they cannot slow down a step on the same host.
+//
+// Sidecars can pass events from step to step without the dispatcher. That shortcut is off for a step with a shadow, because the dispatcher
+// must see the step's input and answer.
 package shadow
 
 import (
@@ -48,8 +50,8 @@ const (
 // Header is set to "true" in every request to a shadow.
 const Header = "sidestep-shadow"
 
-// Of returns a shadow for step at the given http or https URL. If the URL has no path, the step's path is used. The step's bearer
-// token is never sent to the shadow.
+// Of configures a shadow service at the given http or https address. The service gets the given share of the step's events (1 means all).
+// If the address has no path, the step's path is used. The step's bearer token is never sent to the shadow.
 func Of(step *egress.Target, address string, share float64) (*flow.Shadow, error) {
 	at, err := url.Parse(address)
 	if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
@@ -86,7 +88,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Set runs the shadows of a table's steps.
+// Set sends events to all shadow services that the routing table configures.
 type Set struct {
 	Config
 	all     atomic.Pointer[map[string]*shadow] // keyed by Subscription UID
@@ -114,7 +116,7 @@ func (x *Set) List(v *flow.View) (all []Shadowed) {
 	return all
 }
 
-// Follow starts and stops shadows to match v. Unchanged shadows keep running. Call it before v becomes the current table, and
+// Follow starts and stops shadows to match a new routing table. Unchanged shadows keep running. Call it before the table takes effect, and
 // never concurrently.
 func (x *Set) Follow(v *flow.View) {
 	last, now := *x.all.Load(), make(map[string]*shadow)
@@ -267,7 +269,7 @@ func (x *shadow) next() *shadowEvent {
 	return &e
 }
 
-// call makes a single attempt at the shadow, and compares the answers.
+// call sends e to the shadow service, without retries, and compares its answer with the step's.
 func (x *shadow) call(e *shadowEvent) {
 	queue, cancel := context.WithTimeout(x.life, e.timeout)
 	defer cancel()

@@ -20,7 +20,7 @@ type Backlog struct {
 	Retained backend.Lag
 	// Journaled is how many of the Unsettled records are in join journals. It includes bookkeeping for recently finished joins.
 	Journaled int64
-	// OldestDue is the time of the oldest record that is not waiting on purpose, for a delay or a join. Only BacklogOf sets it.
+	// OldestDue is when the oldest undelivered record was stored, ignoring scheduled events and events in joins. Only BacklogOf sets it.
 	OldestDue time.Time
 }
 
@@ -33,11 +33,7 @@ func (b *Backlog) Oldest() time.Time {
 // Group identifies a Subscription's consumer group by the channel's log and the Subscription's UID.
 type Group struct{ Log, UID string }
 
-// BacklogOf returns the total backlog of the groups. A missing group counts as empty, but if all are missing the error is
-// ErrNotFound.
-//
-// The main logs are counted first, because an event is written to a side log before its original record is acked. If the total is
-// zero, the side logs are counted again, since an event moving between two of them could have been missed in both.
+// BacklogOf returns the total backlog of the groups. A missing group counts as empty, but if all are missing the error is ErrNotFound.
 func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, error) {
 	var left Backlog
 	missing := 0
@@ -54,8 +50,10 @@ func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, 
 	if missing > 0 && missing == len(groups) {
 		return Backlog{}, fmt.Errorf("%d groups: %w", missing, backend.ErrNotFound)
 	}
+	// Count the side logs last. An event that moves there from a main log meanwhile may be counted twice, but is never missed.
 	beside, err := inSideLogs(ctx, b, groups)
 	if err == nil && left.Unsettled.Records+beside.Waiting.Records+beside.Later.Records+beside.Journaled.Records == 0 {
+		// An event that moved between two side logs may have been missed in both, so count again before reporting zero.
 		beside, err = inSideLogs(ctx, b, groups)
 	}
 	left.OldestDue = Older(left.Unsettled.Oldest, beside.Waiting.Oldest)

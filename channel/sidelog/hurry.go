@@ -12,7 +12,7 @@ import (
 //
 //	Dispatcher.TryNow --> count the events in each side log --> Hurry.Ask --> that many events are retried now
 //
-// The count keeps an event from being retried early twice. If it fails again, it goes to the end of a log and waits out its backoff.
+// An event that fails again is appended to a side log. Stopping after the counted number keeps us from retrying it early once more.
 
 // Hurry tells the reader of a side log to retry events before they are due. A nil *Hurry requests no early retries.
 type Hurry struct {

@@ -63,7 +63,7 @@ func (s *Logs) Find() {
 	}
 }
 
-// Run polls for side logs until ctx ends, and passes their names to the callback. "all" is false if a broker did not respond.
+// Run polls for side logs until ctx ends, and passes their names to the callback, with all=false if a broker did not respond.
 func (s *Logs) Run(ctx context.Context, logger *slog.Logger, found func(names []string, all bool)) {
 	for failed := false; ; {
 		names, err := s.List(ctx)
@@ -168,8 +168,8 @@ func (s *Logs) make(ctx context.Context, name string) error {
 // ErrBesideOlderRelease means that side logs are disabled because an older release, which would not read them, may be running.
 var ErrBesideOlderRelease = fmt.Errorf("no event waits in a side log for an hour after a rollback, as an older release may run beside this one: %w", errors.ErrUnsupported)
 
-// Takes returns nil if events can be stored in side logs with this name suffix. After Shut(true), it returns ErrBesideOlderRelease for
-// retry logs. Any other error comes from Supported.
+// Takes returns nil if events can be stored in side logs with this name suffix. It fails if the backend is not known to support side logs.
+// It also refuses retry logs while an older release, which would not read them, may be running.
 func (s *Logs) Takes(purpose string) error {
 	if s.shut.Load() && strings.HasPrefix(purpose, retryPrefix) {
 		return ErrBesideOlderRelease
@@ -183,11 +183,11 @@ func (s *Logs) Shut(shut bool) (changed bool) { return s.shut.Swap(shut) != shut
 // IsShut reports whether events wait in memory: see Shut.
 func (s *Logs) IsShut() bool { return s.shut.Load() }
 
-// carryWait is how long Carry waits for another Carry of the same side log in this process.
+// carryWait is the timeout for the lock that lets only one goroutine at a time drain a side log.
 const carryWait = 10 * time.Second
 
-// Carry passes each record of a side log to store, and acks it on success; see records.Carry. Calls for the same log run one at a time,
-// because concurrent ones would miss records.
+// Carry drains a side log. It passes each record to the callback, and acks the record if the callback succeeds. Calls for the same log run
+// one at a time, because concurrent ones would miss records.
 func (s *Logs) Carry(ctx context.Context, name string, o records.Options, store func(context.Context, *backend.Delivery) error) error {
 	unlock, err := s.lock(ctx, name)
 	if err != nil {

@@ -23,7 +23,7 @@ func SinceOf(rec *backend.Delivery) time.Time {
 	return rec.Stored
 }
 
-// Since is like SinceOf, but never returns a time before e's requested delivery time.
+// Since returns when e first became due for delivery. For a scheduled event, that is no earlier than its requested delivery time.
 func Since(rec *backend.Delivery, e *event.Event) time.Time {
 	since := SinceOf(rec)
 	if at := e.DeliverAt(); at.After(since) {
@@ -53,10 +53,10 @@ const (
 	fetchedWithin = 10 * time.Second
 )
 
-// Add records an event that waits for a retry. since is when it first became due, and until is the time of its next attempt.
+// Add records an event that waits for a retry, given when it first became due and when its next attempt is.
 //
-// Callers only ever ask for the oldest waiting event. An event can never be the oldest if an older one is retried no sooner, so Add drops
-// such entries. That leaves the list sorted by both times.
+// We only ever report the oldest waiting event. If A is older than B and also waits until after B's retry, B will never be reported, so Add
+// drops B. That leaves the list sorted by both times.
 func (o *Overdue) Add(uid string, since, until time.Time) {
 	w := waits{since, until.Add(fetchedWithin)}
 	o.mu.Lock()
@@ -77,7 +77,7 @@ func (o *Overdue) Add(uid string, since, until time.Time) {
 	o.of[uid] = all
 }
 
-// Read tracks a waiting event that was read from a side log. This covers the events that an earlier process stored.
+// Read calls Add for a retry that was read from a side log. That is how we learn of retries that were stored before a restart.
 func (o *Overdue) Read(uid string, rec *backend.Delivery) {
 	if flow.HeaderValue(&rec.Record, sinceHeader) != "" {
 		o.Add(uid, SinceOf(rec), flow.Due(&rec.Record))

@@ -13,9 +13,9 @@ import (
 const (
 	// DeadLetters holds the dead letters that have no sink.
 	DeadLetters = "dead-letters"
-	// Redriven holds redriven dead letters and replayed events.
+	// Redriven names the side log for redriven dead letters and replayed events.
 	Redriven = retryPrefix + "redriven"
-	// Paused holds the backlog of a paused subscription whose log was moved to another backend.
+	// Paused names the side log that receives a paused subscription's backlog when its channel moves to another backend.
 	Paused = retryPrefix + "held"
 	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds events that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
@@ -56,7 +56,7 @@ func HasQueues(purpose string) bool {
 	return strings.HasPrefix(purpose, retryPrefix) && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }
 
-// class describes the side log for delays up to maxPause.
+// class describes one retry side log: its name suffix, and the longest backoff of the events in it.
 type class struct {
 	purpose  string
 	maxPause time.Duration // 0 means unlimited
@@ -75,10 +75,10 @@ var classes = []class{
 	{retryPrefix + "long", 0},
 }
 
-// Retry picks the side log for a retry after the given pause, and returns its name suffix. Each log serves pauses up to four times as long
-// as the previous log. The bounds have some slack, so that 10% of jitter does not push an event into the much slower next log.
+// Retry returns the name suffix of the side log for a retry after the given pause. For example, a pause of 3 s gives "retry-4s".
 func Retry(pause time.Duration) string {
 	for _, c := range classes {
+		// Allow an eighth more, so that 10% of jitter does not push an event into the next log, which is four times slower.
 		if pause <= c.maxPause+c.maxPause/8 {
 			return c.purpose
 		}
@@ -86,7 +86,7 @@ func Retry(pause time.Duration) string {
 	return classes[len(classes)-1].purpose
 }
 
-// Later is like Retry, but for an event whose delivery is delayed on purpose.
+// Later returns the name suffix of the side log in which a scheduled event, as opposed to a retry, waits for the given time.
 func Later(pause time.Duration) string {
 	return laterPrefix + strings.TrimPrefix(Retry(pause), retryPrefix)
 }

@@ -44,7 +44,7 @@ func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	return true, nil
 }
 
-// note records the result of an attempt to create a side log. ErrNotFound is not kept: it means that the channel's own log is missing.
+// note records whether the broker refused to create a side log. ErrNotFound is not a refusal: the channel's main log does not exist.
 func (r *refusals) note(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 type Source struct {
 	Group Group
 	Name  string
-	// Purpose is the side log's purpose, or "" for a partition of the channel's own log.
+	// Purpose is the side log's name suffix, such as "dead-letters". It is "" for a partition of the channel's own log.
 	Purpose string
 }
 

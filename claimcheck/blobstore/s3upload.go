@@ -187,14 +187,14 @@ func (up *upload) send() {
 	}(up.sent)
 }
 
-// wait blocks until the part that is being uploaded, if any, is done. It then gives back the read-ahead capacity, shared by all uploads,
-// that was used to buffer the next part.
+// wait blocks until the part that is being uploaded, if any, is done.
 func (up *upload) wait() error {
 	if up.sent == nil {
 		return nil
 	}
 	s := <-up.sent
 	up.sent = nil
+	// We borrowed from a shared memory allowance to read ahead during the upload. Give that back, so that other uploads can use it.
 	for ; up.spared > 0; up.spared-- {
 		<-up.spare
 	}

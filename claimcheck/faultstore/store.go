@@ -52,8 +52,8 @@ func (s *Store) SetPlan(p Plan) {
 	s.plan, s.down = p, nil
 }
 
-// Down makes every call fail with err, until Down(nil). That includes the dispatcher's background reads of the object "notices-version",
-// which a Plan never sees and Calls does not count.
+// Down simulates an outage: every call fails with err, until Down(nil). Unlike SetPlan, it also affects the dispatcher's background polling
+// of the store.
 func (s *Store) Down(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,7 +67,7 @@ func (s *Store) Calls(op Op) int {
 	return s.calls[op]
 }
 
-// Payloads returns the names of the stored payloads, bypassing the plan.
+// Payloads returns the names of the stored payloads. No failures are injected into this call.
 func (s *Store) Payloads(ctx context.Context) (names []string, err error) {
 	for o, err := range s.Store.List(ctx, "payload/") {
 		if err != nil {
@@ -78,7 +78,7 @@ func (s *Store) Payloads(ctx context.Context) (names []string, err error) {
 	return names, nil
 }
 
-// Overwrite changes a stored object, bypassing the plan.
+// Overwrite changes a stored object. No failures are injected into this call.
 func (s *Store) Overwrite(ctx context.Context, name string, change func([]byte) []byte) error {
 	r, err := s.Store.Open(ctx, name, 0, -1)
 	if err != nil {

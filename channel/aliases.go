@@ -98,7 +98,7 @@ type (
 	WaitChoice   = waits.WaitChoice
 )
 
-// WaitingParts returns the number of events waiting in a group's join. It scans the join's entire journal.
+// WaitingParts counts the events that have reached a join step and are waiting there for other events. It reads the join's whole log.
 func WaitingParts(ctx context.Context, b backend.Backend, g Group) (int64, error) {
 	return waits.WaitingParts(ctx, b, g)
 }
@@ -164,8 +164,10 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 	return workflows.NewDryRun(c, p, id, input, clock)
 }
 
-// KeepPayloads returns a hook for swapbackend.Config.Copying, which runs when a record is copied to another backend. The hook renews the
-// record's data in the payload store, so that the data does not expire. store() may return nil while the payload store is not open yet.
+// KeepPayloads returns the hook (swapbackend.Config.Copying) to run before a record is copied to another backend. A large event keeps its
+// data in the payload store, where the data could expire before the copy is delivered. The hook extends the data's lifetime.
+//
+// The function store() returns the payload store, or nil if it is not open yet.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

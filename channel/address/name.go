@@ -9,9 +9,10 @@ import (
 // maxCapitals tells names like "sendOrderMail" from random tokens: a path segment with more capital letters is masked.
 const maxCapitals = 4
 
-// Name suggests two display names for a step, based on its URL: the URL as Short abbreviates it, and the path alone. The path is "" if it
-// would make a poor name. Name masks possible secrets as Display does, but leaves camel-case words readable. The result "local" reports
-// whether the URL points to localhost.
+// Name suggests two display names for the step at a URL, and reports whether the URL points to localhost. For
+// "http://localhost:8080/sendMail", the names are ":8080/sendMail" and "sendMail".
+//
+// Path segments that may be secrets are masked. The second name is "" if the path alone would make a poor name.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// apiWord matches URL words that are unlikely to be secrets, such as "v1beta", "postMessage" and "1042". Numbers of six or more digits
-// could be one-time codes, and do not match. Most random strings fail because each capitalized word needs a vowel near its start.
+// apiWord matches URL words that are unlikely to be secrets, such as "v1beta", "postMessage" and "1042". To exclude one-time codes, it
+// allows at most five digits. To exclude random strings like "aXkqZt", it requires a vowel near the start of each capitalized word.
 var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:[a-z]{2,16})?` +
 	`(?:[AEIOU][a-z]{2,14}|[A-Z][a-z]{0,2}[aeiouy][a-z]{1,12}|By|Id|To|Of)*)$`)
 
 // serialNumber matches IDs that are safe to show, like "ORD-2026-0001" or "inv_00012345.pdf". Secrets rarely have a year or zero padding.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
-// IsAPIName reports whether a URL path segment is safe to show, like "1042", "v1beta" or "chat.postMessage". It allows more than Display
-// does, so that users can tell a workflow task's calls apart.
+// IsAPIName reports whether a URL path segment is safe to show, like "1042", "v1beta" or "chat.postMessage". It is less strict than
+// Display, because users could not tell a workflow's HTTP calls apart if such segments were masked.
 func IsAPIName(segment string) bool {
 	const longest, maxDigits = 64, 6
 	digits := 0

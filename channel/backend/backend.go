@@ -82,8 +82,9 @@ type Log struct {
 	// member dies, its unacked records are redelivered first, in order. The setting is fixed when the log is created.
 	Ordered bool
 	// Replicas is the number of copies of each record. Retention is the age at which a record is deleted, even if unacked (see Forever).
-	// Both also apply to the log's partitions and side logs. Zero means the backend's default. Brokers without per-log settings ignore
-	// both.
+	// Zero means the backend's default.
+	//
+	// The log's partitions and side logs inherit these settings. A broker that cannot set them per log ignores them.
 	Replicas  int
 	Retention time.Duration
 	// Quiet hints that the log will get few records or none. The backend may defer creating it until the first record.
@@ -166,9 +167,10 @@ type Publisher interface {
 	// ErrClosed.
 	Publish(ctx context.Context, log string, r *Record) error
 
-	// Room checks whether the log has space for new events from outside senders. If not, it returns an error that wraps ErrFull. Publish
-	// may still succeed, because some space is reserved for events that are already in a flow. Room never blocks or asks the broker about
-	// the log. If the log is unknown, Room checks the space of the whole broker.
+	// Room returns an error that wraps ErrFull if the log is too full to accept new events from outside. Publish may still succeed then,
+	// because space is reserved so that already accepted events can finish.
+	//
+	// Room never blocks or asks the broker about the log. For a log that it does not know, it checks the whole broker's space.
 	Room(log string) error
 }
 
@@ -207,29 +209,34 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest registers wake(), to be called once when Receive may have a record or an error. It replaces any earlier callback. If Rest
-	// returns true, nothing is ready yet: wait for wake(). If it returns false, wake() will never run: call Receive, which may block.
-	// wake() may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
+	// Rest asks the subscription to call wake() once, when Receive may have something to return. It replaces any earlier callback. If Rest
+	// returns false, it has declined and wake() will never run. The caller must then call Receive, which may block.
+	//
+	// The callback may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
 }
 
-// Leader is an optional interface for subscriptions to an Ordered log. It tells a consumer whether it is the group's leader: the one
-// consumer that receives all records. The leader can move an event that has to wait into a side log, and read it back in order. Without
-// Leader, a waiting event with an ordering key stays unacked, and counts against Options.Window.
+// Leader is an optional interface for subscriptions to an Ordered log. Such a log delivers all records to one consumer of the group, the
+// leader. The interface tells a consumer whether it is the leader.
+//
+// This helps when an event cannot be delivered yet. A leader can move the event to a separate log, and read it back later without breaking
+// the order. Without this interface, an event with an ordering key must wait unacked, and takes up a slot of Options.Window.
 type Leader interface {
 	Subscription
-	// Term returns an ID for this consumer's current period as leader, or 0 if it is not the leader. Even an empty log has a leader. If
-	// another consumer may have received records in between, the next period gets a brand-new ID. Otherwise the ID may stay the same:
-	// around a late heartbeat, Term can return 7, then 0, then 7 again.
+	// Term returns 0 if this consumer is not the leader. Otherwise it returns an ID for its term: a period in which no other consumer has
+	// received records. A term can resume, so around a late heartbeat Term may return 7, then 0, then 7 again.
 	//
-	// Term must not wait for the broker. A wrapper returns known == false if the subscription that it wraps is not a Leader. When a term
-	// ends, ack the remaining records or close the subscription, because unacked records may block the next leader.
+	// When a term ends, the caller must ack its records or close the subscription. Unacked records may block the next leader.
+	//
+	// An implementation must choose a leader even for an empty log, and must not wait for the broker in Term. A wrapper returns known ==
+	// false if the subscription that it wraps is not a Leader.
 	Term() (term uint64, known bool)
 }
 
-// Giver is an optional Subscription interface for forwarding a record to another consumer in the group. To save time, process A may start
-// delivering an event while the broker is still storing it. If the broker then hands the stored record to process B, B forwards it to A.
-// Without Giver, delivery starts only after the event is stored.
+// Giver is an optional Subscription interface for forwarding a record to another consumer in the group.
+//
+// It lets process A save time by delivering an event while the broker is still storing it. The broker may then hand the stored record to
+// process B. B must not deliver the event a second time, so it forwards the record to A. Without Giver, A waits until the event is stored.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is

@@ -4,19 +4,21 @@ import "context"
 
 type confirmKey struct{ sideLogsOnly bool }
 
-// ConfirmEmpty returns a context that makes Lag double-check before it reports a log as empty or missing, because a stale replica can get
-// that wrong. Use it where such a mistake would lose or reorder records. The check may write to the broker. If the log still stores acked
-// records, the check may take one second longer.
+// ConfirmEmpty returns a context that makes Admin.Lag double-check before it reports a log as empty or missing. Lag's first answer may come
+// from a stale replica. Use ConfirmEmpty where a wrong answer would lose or reorder records.
+//
+// The check is costly. It may write to the broker, and may take an extra second if the broker has not yet deleted the acked records.
 func ConfirmEmpty(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{}, true)
 }
 
-// ConfirmEmptySideLogs is a cheaper ConfirmEmpty, suitable for polling: Lag double-checks side logs, but not main logs.
+// ConfirmEmptySideLogs returns a context that makes Admin.Lag double-check before it reports a side log as empty. Unlike ConfirmEmpty, it
+// does not affect main logs, so it is cheap enough for polling.
 func ConfirmEmptySideLogs(ctx context.Context) context.Context {
 	return context.WithValue(ctx, confirmKey{sideLogsOnly: true}, true)
 }
 
-// MustConfirmEmpty tells a backend whether the caller of Lag has asked for ConfirmEmpty.
+// MustConfirmEmpty reports whether a backend's Lag method must double-check before it reports the log as empty. See ConfirmEmpty.
 func MustConfirmEmpty(ctx context.Context, log string) bool {
 	return ctx.Value(confirmKey{}) != nil || ctx.Value(confirmKey{sideLogsOnly: true}) != nil && MainLog(log) != log && !IsPartition(log)
 }

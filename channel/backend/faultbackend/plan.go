@@ -57,8 +57,8 @@ const (
 	Pass Action = iota
 	// Fail skips the call and returns Fault.Err.
 	Fail
-	// LoseConfirmation simulates a lost response: the call succeeds, but returns Fault.Err. A record that Receive loses this way stays
-	// unacked until the subscription closes.
+	// LoseConfirmation simulates a lost response: the call takes effect, but returns Fault.Err. For Receive, this means that the caller
+	// never sees the record, which stays unacked until the subscription closes.
 	LoseConfirmation
 	// Drop pretends that the call succeeded, and returns zero values. A dropped Receive skips one record and waits for the next. A dropped
 	// Subscribe fails.

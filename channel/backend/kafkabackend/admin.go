@@ -55,8 +55,8 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 	}
 	var sides []*logEntry // the old side logs to reattach, if the log must be recreated
 	if err == nil && e.Made {
-		// Check whether the topic was deleted externally. Cached metadata is enough, because publishers and readers invalidate
-		// the cache when they notice a deletion.
+		// The catalog lists the log, but someone may have deleted its topic directly in Kafka. We can trust cached metadata here: a
+		// publisher or reader that finds the topic missing removes it from the cache.
 		if _, err := b.cluster.Leaders(ctx, e.Topic); err == nil || !errors.Is(err, backend.ErrNotFound) {
 			return e, err
 		}
@@ -207,8 +207,10 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and consumer groups of a log that the catalog marks as deleted. The process that marked it may have
-// died before cleaning up. Do not mark the log again here: that could delete a new log with the same name.
+// finishDeletion deletes the topics and consumer groups of a log whose deletion is already recorded in the catalog. The process that
+// recorded it may have died before cleaning up.
+//
+// It must not write a second deletion record. If the log was recreated meanwhile, that record would delete the new log.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -290,8 +292,10 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup looks up a log and one of its consumer groups in the up-to-date catalog. A side log can lack its group, if its creator died
-// halfway. findGroup then adds the group, because other processes may already have published to the log.
+// findGroup looks up a log and one of its consumer groups in the up-to-date catalog.
+//
+// It also repairs a side log whose creator died before adding the consumer group. Other processes may have published to that log since, and
+// nobody could read those records without the group.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
 	if l != nil && !l.Made && l.ownGroup() == name { // a side log counts as missing until a Publish has created its topic
@@ -310,7 +314,7 @@ func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *
 // starts is nil.
 func (b *Backend) claimGroup(ctx context.Context, l *logEntry, name string, starts []int64) error {
 	ours := &groupEntry{Incarnation: l.Incarnation, Group: name, ID: b.newGroupID(string(l.Name), name), Starts: starts, By: b.id}
-	// No Kafka consumer group needs to be created yet. Until the first commit, readers take their start offsets from the catalog entry.
+	// We write only to the catalog. Kafka learns of the group at its first commit; until then, reading begins at ours.Starts.
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookupGroup(l.Incarnation, name)
 		return taken

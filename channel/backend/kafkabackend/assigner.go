@@ -39,8 +39,8 @@ type assigner struct {
 	dirty, committing bool
 	committed         chan struct{} // closed when the commit in flight ends
 	waiters           []chan error  // notified once all acks received so far are committed
-	// Other processes send us their acks through the coordination topic. acksRead is the offset there of the last ack message that we have
-	// read. "confirmed" is the offset up to which we have told the senders that their acks are committed.
+	// Other processes send us acks as messages in the coordination topic. These fields are offsets in that topic: acksRead marks the last
+	// ack message that we have read, and "confirmed" the last one that we have reported back as committed.
 	acksRead, confirmed int64
 	last                time.Time // time of the last commit
 
@@ -127,8 +127,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// During startup we queued acks, and other processes' lists of unacked records. Apply the acks first. An outdated list may name a
-	// record that is acked by now, and we would otherwise wait forever for a second ack.
+	// Apply the acks that arrived during startup before the reports in which other processes list their unacked records. A report may list
+	// a record that was acked afterwards. In the opposite order, we would count that record against its consumer forever.
 	for _, p := range a.early {
 		a.settle(p)
 	}
@@ -179,8 +179,8 @@ func (a *assigner) cursor(p recordID) *cursor {
 	return a.cursors[p.partition]
 }
 
-// hold keeps a record from being assigned twice, when a consumer still has it from the group's previous leader. It returns false if the
-// record is already acked, or is at least spanLimit offsets past the oldest unacked record.
+// hold marks a record as assigned. A new group leader calls it for records that consumers got from the previous leader, so that it does not
+// assign them again. It returns false if the record is already acked, or is too far ahead to track (see spanLimit).
 func (a *assigner) hold(p recordID) bool {
 	c := a.cursor(p)
 	if c == nil || p.offset >= c.tracker.base+spanLimit || c.tracker.of(p.offset) == settled {
@@ -302,8 +302,8 @@ func (a *assigner) ackLocal(p recordID) {
 	a.update()
 }
 
-// ackRemote records acks from a consumer in another process. The argument "at" is the offset of the ack message in the fleet
-// (coordination) topic.
+// ackRemote handles an ack message from a consumer in another process. The last argument is that message's offset in the coordination
+// topic.
 func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 	a.acksRead = at
 	r := a.remotes[id]

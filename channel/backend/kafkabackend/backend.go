@@ -166,7 +166,8 @@ func (b *Backend) leave(ctx context.Context) {
 	}
 }
 
-// awaitStored waits for a result on each channel. It gives up when ctx ends or the broker is unreachable.
+// awaitStored waits for pending writes to Kafka, each of which sends its result on one of the channels. It gives up when ctx ends, or when
+// our heartbeats no longer get through.
 func (b *Backend) awaitStored(ctx context.Context, pending ...chan error) {
 	for _, t := range pending {
 		for answered := false; !answered; {
@@ -260,8 +261,8 @@ func (b *Backend) endGroups(ids []string, why error) {
 	}
 }
 
-// goneAfter is how long a topic must stay unknown before we suspect that it was deleted, and ask all brokers. We wait because a starting or
-// lagging broker may not know all topics yet. If our catalog topic is unknown too, the broker is not ready, and the wait restarts.
+// goneAfter is how long Kafka must keep reporting a topic as unknown before we believe that it was deleted. One such answer proves nothing,
+// because a starting or lagging broker may not know all topics yet.
 const goneAfter = 3 * time.Second
 
 // locate returns the broker that leads a partition, retrying indefinitely. It gives up and returns nil if over() is true, the
@@ -278,7 +279,7 @@ func (b *Backend) locate(p transport.Partition, over func() bool) *transport.Bro
 		if !errors.Is(err, backend.ErrNotFound) {
 			since = time.Time{}
 		} else if _, err := b.cluster.Refresh(b.life, b.catalog.reader.Partition.Topic); err != nil {
-			since = time.Time{}
+			since = time.Time{} // the broker cannot find our catalog topic either, so it is not ready yet
 		} else if since.IsZero() {
 			since = time.Now()
 		} else if time.Since(since) > goneAfter && b.cluster.UnknownToAll(b.life, p.Topic) {

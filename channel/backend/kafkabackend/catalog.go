@@ -20,9 +20,11 @@ import (
 //	                            X/A came first: it is log X for all, until
 //	                            "delete X"; X/B never is.
 //
-// To create a log, a process appends an entry, called a claim. If several processes do so, the lowest offset wins, so no compare-and-set is
-// needed. A deletion cancels all claims before it. Each claim has its own key, so that compaction cannot replace the winner with a later
-// claim. An update appends the claim again, with its original offset in Birth, so that it still wins. Groups work the same way.
+// To create a log, a process appends an entry, called a claim. If several processes claim the same name, the claim with the lowest offset
+// wins, so no compare-and-set is needed. A deletion cancels all claims before it. Groups work the same way.
+//
+// Two precautions keep the winner from changing. Each claim has its own key, so compaction cannot replace one claim with another. And when
+// we append an updated version of a claim, its Birth field preserves the offset of the first version.
 type catalog struct {
 	c      *transport.Cluster
 	life   context.Context // ends with the backend
@@ -41,8 +43,8 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once Kafka has lost the newest records of the catalog topic. An offset stored before the loss, such as
-	// logEntry.Birth, may then point past the end of the topic.
+	// truncated is set once Kafka has lost the newest records of the catalog topic. We write the lost entries back, possibly at lower
+	// offsets than before. So while this is set, we accept entries whose original offset (Birth) is higher than their current one.
 	truncated bool
 	makers    makers
 }
@@ -81,11 +83,11 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
 	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence is set, to a random ID, while DeleteIf blocks writes to the log. DeleteIf also sets Sealed. StaysSealed holds the permanent
-	// value of Sealed, which is restored if the deletion is aborted.
+	// DeleteIf blocks writes while it decides whether to delete the log. It does so by setting Sealed, and sets Fence to a random ID that
+	// identifies this attempt. StaysSealed says whether Seal was called too, in which case writes must stay blocked afterwards.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
-	// Reopened is when writes were last unblocked after an aborted DeleteIf.
+	// Reopened is when we last allowed writes again, after DeleteIf had blocked them but did not delete the log.
 	Reopened time.Time `json:"reopened,omitzero"`
 
 	birth  int64
@@ -215,8 +217,8 @@ func (k *catalog) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// alive returns the IDs of the existing consumer groups that a catalog record can affect, given the record's parsed key. The caller
-// compares the results before and after applying the record, to find the groups that were deleted.
+// alive returns the IDs of the existing consumer groups that a catalog record with the given key could delete. It is called before and
+// after the record is applied. A group that is missing the second time was deleted.
 func (k *catalog) alive(kind string, parts [][]byte) map[string]bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -52,8 +52,8 @@ func (k *catalog) write(ctx context.Context, key []byte, value any) error {
 	return k.append(ctx, &catalogWrite{keys: [][]byte{key}, value: b})
 }
 
-// claim writes a catalog entry, and reports whether it did. Just before writing, it calls taken(), and skips the write if a competing
-// entry exists. This saves many writes when processes start together and create the same logs.
+// claim writes a catalog record unless taken() returns true just before the write. It reports whether it wrote the record. Processes that
+// start together all try to create the same logs, and this check lets the slower processes skip their writes.
 func (k *catalog) claim(ctx context.Context, key []byte, value any, taken func() bool) (written bool, err error) {
 	b, err := json.Marshal(value)
 	if err != nil {

@@ -49,9 +49,9 @@ type Config struct {
 	Replicas int
 	// Retention is how long a record is kept, acked or not. 0 means forever. Backend.Expired counts records that expire unacked.
 	Retention time.Duration
-	// Settled says whether fully acked records are deleted (SettledRemove) or kept (SettledKeep). A record is fully acked once all
-	// consumer groups of its topic have acked it, including the groups of other programs. With "", new logs delete such records, and
-	// existing logs behave as they did when they were created.
+	// Settled says what happens to a record once all consumer groups have acked it, including the groups of other programs. SettledRemove
+	// deletes the record, and SettledKeep keeps it. "" means SettledRemove for new logs, and leaves each existing log with the setting that
+	// it was created with.
 	Settled string
 	// MaxRecordBytes is the maximum size of a record (see backend.Limits). 0 means 1 MiB.
 	MaxRecordBytes int

@@ -16,8 +16,8 @@
 //	                                                                                   processes, by grants
 //	                                                                                   in the fleet topic
 //
-// The number of connections does not depend on the number of logs: each broker has up to 4 for
-// short requests, 2 to produce and 6 to fetch, and there are 2 for the catalog and fleet topics.
+// The number of connections does not depend on the number of logs: we open up to 4 per broker for
+// short requests, 2 to produce and 6 to fetch. Two more read Sidestep's internal topics.
 //
 // Where to look:
 //
@@ -28,7 +28,8 @@
 //   - acks and positions: tracker.go, commit.go, position.go, savedposition.go
 //   - leadership of a group: membership.go and role.go, two state machines without I/O; peers.go
 //     and localgroup.go carry out their decisions
-//   - which logs and groups exist: catalog.go, admin.go; how a log is sealed: seal.go; fences: remover.go
+//   - which logs and groups exist: catalog.go, admin.go
+//   - blocking writes to a log: seal.go (for good), remover.go (while DeleteIf runs)
 //   - how long topics keep records: topicrules.go, retention.go, removal.go
 //
 // Besides the transport's goroutines, the following run, at most until the Backend is closed:
@@ -46,22 +47,22 @@
 //
 // # Decisions
 //
-//   - Topic names include the log's random ID, because older brokers have no topic IDs. On Kafka 3.1 and later, we notice that a broker has
-//     lost its data when the catalog topic's ID changes.
+//   - Topic names include the log's random ID, so that we can tell a recreated log from the old one even on brokers without topic IDs.
+//   - If the catalog topic's ID changes, we conclude that Kafka has lost its data. This needs Kafka 3.1 or later.
 //   - Catalog changes are batched, because a broker handles one batch per partition at a time, and 5,000 logs need 15,000
 //     changes.
 //   - A side log's catalog entry names the main log and the group that it belongs to. Deleting either of them therefore deletes the side
 //     log too, even if an older release does the deleting.
-//   - Per-log retention and replicas are in a separate catalog record, which older releases ignore. Other topic settings are
-//     corrected only if they retain too little, because lowering them would delete records.
+//   - Per-log retention and replicas are in a separate catalog record, which older releases ignore.
+//   - We shorten a topic's retention only if the user has set one for that log, because shortening it deletes records.
 //   - Logs created before Config.Settled existed keep their acked records unless that setting is given.
 //   - We do not use Kafka's group membership, so Kafka cannot reject a former leader's commit. Instead, a process stops committing when its
 //     heartbeats are overdue.
 //   - A committed offset wins over its backup in the catalog, because the commit is newer or was rewound on purpose.
-//   - A channel's partitions are separate logs, not Kafka partitions with one leader each. Such leaders would need new messages
-//     between processes, which older releases could not read during an upgrade.
-//   - Requests are limited to 1,000,000 bytes, because Event Hubs closes the connection above 1,046,528. A connection is replaced
-//     after four fifths of its login's lifetime.
+//   - To spread a channel over several processes, we split it into separate logs. Giving each Kafka partition of one log to a different
+//     process would need new kinds of messages, which older releases could not read during an upgrade.
+//   - Requests are limited to 1,000,000 bytes, because Event Hubs closes the connection above 1,046,528.
+//   - SASL sessions can expire, so we replace a connection after four fifths of its session's lifetime.
 //   - Just before DeleteIf deletes a log, it checks that writes are still blocked. The two steps are not atomic, because the catalog has no
 //     compare-and-set. If another process unblocks the log and publishes a record in between, that record is lost.
 //   - A topic counts as deleted only after it has been unknown for 3 s, because a starting broker knows no topics for a while.

@@ -8,7 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// grantReader fetches the records that the group's leader, in another process, has assigned to a subscription of this process.
+// grantReader fetches records for one of our subscriptions when another process leads the consumer group. The leader decides which records
+// the subscription gets, but sends us only their offsets (a grant).
 type grantReader struct {
 	m       *member
 	reader  *transport.PartitionReader

@@ -114,8 +114,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	// We have no subscriptions left, so we stay only if leaving would lose acks. If we lead, that can happen only while our assigner is
-	// still starting. Once started, the assigner commits its acks even if we leave.
+	// We have no subscriptions left, but must stay in the group while leaving would lose acks. As the leader, we stay until our assigner
+	// has started, because from then on it commits the acks even if we leave. As a follower, we stay until the leader has confirmed them.
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
@@ -143,8 +143,8 @@ func (g *localGroup) declared() (member, mayLead bool) {
 	return g.role.declared()
 }
 
-// countBeat is called on each of our heartbeats. It returns the peers that are overdue in reporting their unacked records. The caller must
-// hold peers.mu.
+// countBeat is called on each of our heartbeats. If we are the group's new leader, it returns the peers that have taken too long to send us
+// their lists of unacked records. The caller must hold peers.mu.
 func (g *localGroup) countBeat() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -172,8 +172,8 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	// A closing subscription may be waiting on g.exited, so wake it. Skip this if our msgExit is already queued, because the code that
-	// sends the message signals g.exited too.
+	// A closing subscription may be waiting for us to leave the group, so wake it. In the status "exiting" we must not: our exit message is
+	// already queued, and sending it will wake the subscription.
 	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}
@@ -344,8 +344,8 @@ func (g *localGroup) flush() {
 	g.confirm = 0
 }
 
-// flushAcks sends the queued acks to the group's leader. Call it before sending any other message. Otherwise the leader could learn that we
-// no longer have a record before it learns that we acked the record. The caller must hold peers.mu and g.mu.
+// flushAcks sends the queued acks to the group's leader. Call it before sending any other message. For example, if the leader first heard
+// that a subscription has closed, it would redeliver records that we have acked. The caller must hold peers.mu and g.mu.
 func (g *localGroup) flushAcks() {
 	for id, offsets := range g.acks {
 		g.sendAck(unconfirmed{member: id, offsets: offsets})
@@ -374,7 +374,8 @@ func (g *localGroup) repeatAcks() {
 	}
 }
 
-// keepAcks is called when we become the group's leader. The old leader may not have committed our acks, so our own assigner gets them.
+// keepAcks is called when we become the group's leader. It takes our acks that the old leader never confirmed, and queues them for us to
+// commit ourselves.
 func (g *localGroup) keepAcks() {
 	for _, u := range g.unconfirmed {
 		g.assigner.early = appendRecordIDs(g.assigner.early, u.offsets)

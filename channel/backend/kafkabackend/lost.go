@@ -17,7 +17,7 @@ import (
 //	log is not in catalog    ErrLost, until EnsureLog has made the log
 //	catalog lost records     all known logs are kept, and written back: see purged.go
 //
-// We notice that a topic was deleted and recreated because Kafka gives it a new topic ID.
+// A recreated topic has the same name as before, so we recognize it by its new Kafka topic ID.
 
 var errLost = fmt.Errorf("the broker has lost it: %w", backend.ErrLost)
 
@@ -117,7 +117,8 @@ func (k *catalog) unlessLost(name string, do func() error) error {
 	return err
 }
 
-// found is called after a lost log was recreated as e. It stops ErrLost for that log, unless e has already vanished from the catalog too.
+// found clears a log's "lost" flag after the log was recreated, so that calls stop returning ErrLost. If the new entry e is already gone
+// from the catalog again, the flag stays set.
 func (k *catalog) found(e *logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,7 +127,7 @@ func (k *catalog) found(e *logEntry) {
 	}
 }
 
-// deleted removes a log from k.lost when it is deleted on purpose. Otherwise callers would get ErrLost, and recreate it.
+// deleted clears the "lost" flag of a log that is being deleted on purpose. Otherwise callers would get ErrLost, and recreate the log.
 func (k *catalog) deleted(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

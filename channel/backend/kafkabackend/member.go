@@ -128,8 +128,10 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It returns false while our heartbeats are overdue, so that the caller blocks in Receive. Delivery is
-// paused during that time, and nothing would call wake() when it resumes.
+// Rest implements backend.Rester.
+//
+// Delivery pauses while our heartbeats are overdue. Only a blocked Receive notices when the pause ends; nothing calls wake(). So during a
+// pause Rest returns false, which makes the caller use Receive.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()

@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// membership tracks which processes (peers) are alive, and which groups they are in. Its only input is the fleet topic, through which the
-// processes coordinate. It has no clock and does no I/O, so all processes reach the same state at each offset. With peers J and P:
+// membership tracks which processes (peers) are alive, and which groups they are in. Its only input is the coordination topic, which all
+// processes read. It has no clock and does no I/O, so all processes reach the same state at each offset. This example shows the messages
+// about two peers, J and P, and below them who leads group g1:
 //
 //	join J  enter J {g1}  enter P {g1}  beat P  beat J  ...  expel J   exit P {g1}
 //	        J leads g1    the members of g1 are J, P; one of them        nobody does
 //	                      leads: the highest hash(peer, group); see also partitions.go
 //
-// Old messages expire, so a joining process cannot rebuild this state from the topic. Instead, every peer answers a join with an
-// announcement: the full list of its groups. A group's previous leader is not recorded here; a new leader asks the members (see role).
+// Old messages expire, so a joining process cannot rebuild this state from the topic. Every peer therefore answers a join with the full
+// list of its groups, called an announcement. Likewise, a group's new leader learns from the members which records they hold (see role).
 //
-// A peer must send heartbeats, its list of groups to each joining peer, and its list of unacked records to each new leader. The recipient
-// waits until the message arrives or the peer leaves. If that takes too long, the recipient expels the peer.
+// Nobody waits forever for these answers, or for heartbeats. A peer that takes too long is declared dead (expelled).
 type membership struct {
 	to      membershipListener
 	ackWait time.Duration
@@ -85,7 +85,8 @@ const (
 	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower message is ignored: it
 	// may be a delayed duplicate, which would bring back a peer that has left since.
 	maxJoinAge = 2
-	// expelAnyway is a value for message.Upto that expels a peer even if it is still sending messages (see membership.expel).
+	// A request to expel a peer is normally ignored if that peer has sent anything after the offset message.Upto. Setting Upto to
+	// expelAnyway turns this check off.
 	expelAnyway = math.MaxInt64
 )
 
@@ -107,8 +108,8 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// Our own join message may be among the deleted ones. So act as if we had been expelled, and join again under a new ID. Our old ID
-	// stays in the peer list until a later message removes it.
+	// Kafka may have deleted our own join message too, and we would then wait for it forever. So join again under a new ID, as if we had
+	// been expelled. A later message will remove our old ID from the peer list.
 	r.admitted = false
 	r.to.expelled()
 }
@@ -148,9 +149,10 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 }
 
-// expulsions handles messages from a peer that was already removed. It obeys requests to expel other peers, and ignores the rest. A process
-// that is just joining does not know that the sender was removed, so it obeys these requests. We must do the same, or our peer lists would
-// differ.
+// expulsions handles messages whose sender was already removed from the peer list. We ignore them, except for requests to expel a peer.
+//
+// The exception keeps all peer lists equal. A newly started process may have missed the sender's removal, and would obey such a request. So
+// every other process must obey it too.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -159,8 +161,8 @@ func (r *membership) expulsions(e *envelope) {
 	}
 }
 
-// expel handles a request to remove a silent peer. The request is ignored if that peer has since shown life, by sending a message after
-// offset m.Upto.
+// expel handles a request to remove a peer that seems dead. m.Upto is the offset of the last message that the requester saw from that peer.
+// If the peer has sent another message since, it is alive, and we ignore the request.
 func (r *membership) expel(m *message) {
 	last := r.first - 1 // we began reading at r.first, so assume that the peer sent a message just before
 	if p := r.peers[m.Peer]; p != nil {
@@ -177,12 +179,11 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. The newcomer reads only recent messages, so it will not know of peers that have long been silent. All processes must
-// agree on the peer list, so join removes those silent peers.
-//
-// Until we have read our own join message, we remove nobody, because we cannot yet tell a real join from a late duplicate.
+// join adds a peer, and removes peers that have long been silent. The new peer reads only recent messages, so it will never hear of the
+// silent peers. Removing them keeps the peer list the same in all processes.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
+		// We are still catching up, so this could be a duplicate of an old join, which the other processes ignore. Remove nobody.
 		r.add(id, instance)
 		return
 	}
@@ -196,7 +197,7 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// This is our own join message. We began reading far enough back to hear from every live peer, so our peer list is now complete.
+		// We have read our own join message. Every live peer has sent something in the part of the topic that we read, so we know them all.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {
@@ -261,8 +262,8 @@ func (r *membership) announced(p *peer, m *message) {
 	r.admitIfComplete()
 }
 
-// countMissedBeats is called for each of our own heartbeats. It expels peers that have been silent for too long. It also expels peers that
-// take too long to tell us which groups they are in.
+// countMissedBeats expels peers that have been silent for too long, or that are late in telling us which groups they are in. It measures
+// time by counting our own heartbeats, and is called whenever we read one back from Kafka.
 func (r *membership) countMissedBeats() {
 	for id, p := range r.peers {
 		if id == r.me {

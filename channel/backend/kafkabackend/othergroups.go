@@ -45,11 +45,12 @@ type otherGroup struct {
 	kind        string // the group's protocol type
 }
 
-// limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. The map "upto" says up to which
-// offset we plan to delete in each partition. Each offset is lowered to that of the slowest group. If a group's offset is unknown, the
-// partition is removed from the map.
+// limitByOtherGroups keeps us from deleting records that other programs' consumer groups have not read. The map "upto" holds the offset up
+// to which we plan to delete in each partition. The function lowers each offset to that of the slowest group. If it cannot tell how far a
+// group has read, it removes the partition from the map.
 //
-// The results are the topics whose cleanup is stuck, and the first reason: an unknown offset, or a share group that nobody uses.
+// It returns the topics that we cannot clean up, because a group's offset is unknown or an abandoned share group holds their records back.
+// The error describes the first such group.
 func (b *Backend) limitByOtherGroups(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	unsure = make(map[string]bool)
 	others, err := b.otherGroups(ctx)
@@ -82,8 +83,8 @@ func (b *Backend) otherGroups(ctx context.Context) (all []otherGroup, err error)
 	for _, at := range b.cluster.Brokers() {
 		answer, err := at.Call(ctx, &listgroups.Request{})
 		if err != nil {
-			// Skipping this broker could hide a consumer group that still needs records. Even a broker that has left the cluster may hold
-			// the only copy of a group's offsets.
+			// Each broker lists only the groups that it coordinates, so we need an answer from all of them. Otherwise we could delete
+			// records that a group still needs. Even a broker that has left the cluster may hold the only copy of a group's offsets.
 			return nil, fmt.Errorf("look for the groups of others (if that broker is gone for good, restart this process): %w", err)
 		}
 		l, _ := answer.(*listgroups.Response)
@@ -114,7 +115,8 @@ func isOurGroup(prefix, group string) bool {
 	return len(id) == len(newID()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
 }
 
-// limit lowers the deletion offsets in "upto", so that records which g has not read are kept. See limitByOtherGroups.
+// limit lowers the offsets up to which we plan to delete, so that the records which g has not read are kept. It returns the topics whose
+// cleanup is stuck because of g, and the reason.
 func (g *otherGroup) limit(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	at, why := g.positions(ctx)
 	has := make(map[string]bool) // topics in which the group has a position
@@ -247,8 +249,8 @@ func (g *otherGroup) describeNewer(ctx context.Context) ([]byte, error) {
 	description, err := g.coordinator.DescribeGroup(ctx, describeRequests[g.kind], g.id)
 	switch {
 	case errors.Is(err, transport.ErrNoSuchRequest), errors.Is(err, kafka.GroupIdNotFound):
-		// The classic request did not find the group either, so the group was just deleted. This also holds for ErrNoSuchRequest: a broker
-		// that old has only classic groups.
+		// The group must have just been deleted. Our caller did not find it among the classic groups, and it is not a newer kind of group
+		// either. (ErrNoSuchRequest means that the broker is too old to have newer kinds.)
 		return nil, nil
 	case errors.Is(err, kafka.TopicAuthorizationFailed):
 		return nil, errTopicsHidden

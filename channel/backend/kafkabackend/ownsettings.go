@@ -56,8 +56,8 @@ func (k *catalog) hasOwn(incarnation string) bool {
 	return has
 }
 
-// Adjusted returns false if EnsureLog(l) would change an existing log's replicas or retention. It reads only the cached catalog, so it
-// never waits for a broker.
+// Adjusted reports whether the log already has the replicas and retention that l asks for. It also returns true if the log does not exist.
+// It reads only the cached catalog, so it never waits for a broker.
 func (b *Backend) Adjusted(l backend.Log) bool {
 	_, found := b.catalog.lookup(l.Name)
 	return !found || b.adjusted(l)

@@ -9,16 +9,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Each process should lead an equal share of a log's partitions (see backend.Partition). Leaders are normally chosen by a hash (see rank),
-// but that is uneven for only a dozen partitions. So we sort the processes by their hash for partition 0, and deal out the partitions
-// round-robin. To allow this, each partition's group ID starts with the group ID of partition 0 and the partition number:
+// A log can be split into partitions, each a separate log with its own groups (see backend.Partition). Every process should lead an equal
+// share of them. We normally pick a group's leader by a hash, but a hash spreads a dozen partitions unevenly. So we sort the processes
+// once, by their hash for partition 0, and deal out the partitions round-robin.
+//
+// The leader is computed from the group's ID. That ID therefore starts with partition 0's group ID, followed by the partition number:
 //
 //	k7q…                 partition 0   led by a, whose rank is the highest, as in any group
 //	k7q…-1-m2x…          partition 1   led by b
 //	k7q…-2-p9d…          partition 2   led by c
 //	k7q…-3-a4r…          partition 3   led by a
 //
-// This is safe during an upgrade: releases that lack this rule never join the groups of these partitions.
+// Older releases would pick these leaders by hash. That causes no conflict during an upgrade, because they never join these groups.
 
 // newGroupID returns the ID for a new group of a log.
 func (b *Backend) newGroupID(log, group string) string {
@@ -41,7 +43,8 @@ func partitionGroupID(first string, partition int) string {
 	return first + "-" + strconv.Itoa(partition) + "-" + newID()
 }
 
-// parsePartitionGroupID splits an ID made by partitionGroupID. For an ID without a partition number, it returns partition 0.
+// parsePartitionGroupID splits a group ID like "k7q-2-p9d" into the ID of the same group on partition 0 ("k7q") and the partition number
+// (2). A plain ID like "k7q" belongs to partition 0.
 func parsePartitionGroupID(g string) (first string, partition int) {
 	first, rest, _ := strings.Cut(g, "-")
 	number, _, _ := strings.Cut(rest, "-")
@@ -49,8 +52,8 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 	return first, partition
 }
 
-// remoteShare keeps most of a partition's records in the process that leads it. Consumers in other processes get only 1/remoteShare of
-// their usual limit of unacked records. Assigning records to them is costly, because every process must read those messages.
+// remoteShare keeps most of a partition's records in the process that leads it. To assign a record to another process, the leader must send
+// a message that every process reads, which is costly. So consumers in other processes get only 1/remoteShare of their Options.Window.
 const remoteShare = 16
 
 // remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.
@@ -61,8 +64,8 @@ func remoteWindow(g string, window int) int {
 	return window
 }
 
-// leaderByTurn picks the process that leads a partition, round-robin. The map says for each process whether it may lead. The argument
-// "first" is the group ID of partition 0, which determines the order of the processes.
+// leaderByTurn picks a partition's leader, round-robin among the processes whose value in the map is true. All partitions of a log must put
+// the processes in the same order, so they all sort by a hash of partition 0's group ID (the argument "first").
 func leaderByTurn(members map[string]bool, first string, partition int) string {
 	var able []string
 	for id, mayLead := range members {

@@ -16,15 +16,15 @@ import (
 )
 
 // peers connects this process to the other processes that share its consumer groups. They exchange messages through a coordination topic,
-// called the fleet topic. It has one partition, so all processes read the same messages in the same order. They therefore agree on who is
-// alive and who leads each group (see membership). A localGroup handles this process's part in one group.
+// also called the fleet topic. It has one partition, so all processes read the same messages in the same order. They therefore agree on who
+// is alive and who leads each group (see membership).
 //
-// A group's leader reads the log and assigns its records, first to local members and, when these are full, to members in other
-// processes (see assigner). An outgoing leader commits the group's positions one last time. The new leader starts only after all
-// members have reported their unacked records in a hello message (see role).
+// The process that leads a group reads the log, and assigns the records to the group's consumers in all processes (see assigner). The type
+// role describes how a new leader takes over.
 //
-// A peer sends five heartbeats per AckWait. If peer A reads six of its own heartbeats without any message from peer B, A declares B dead
-// (expels it), and B's records are redelivered. A peer that cannot read back its own heartbeats stops delivering before that happens.
+// Each process sends five heartbeats per AckWait. If process A reads six of its own heartbeats and nothing from process B, it declares B
+// dead (expels it), and B's records are redelivered. B may only be cut off from Kafka. In that case B notices that its own heartbeats do
+// not come back, and stops delivering before A expels it.
 type peers struct {
 	b       *Backend
 	c       *transport.Cluster
@@ -43,7 +43,8 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	// leaseEnd is a time until which no other process can declare this one dead, in nanoseconds since the package variable "epoch".
+	// leaseEnd is when we must stop delivering unless another heartbeat gets through, because our peers could soon declare us dead. It is
+	// in nanoseconds since the package variable "epoch".
 	leaseEnd atomic.Int64
 }
 
@@ -190,7 +191,8 @@ var epoch = time.Now()
 // records and commit offsets.
 func (ps *peers) holdsLease() bool { return int64(time.Since(epoch)) < ps.leaseEnd.Load() }
 
-// leaseRenewed returns a channel that is closed when we next read back one of our own messages, which moves ps.leaseEnd forward.
+// leaseRenewed returns a channel that is closed when one of our messages, such as a heartbeat, next gets through to Kafka and back. Receive
+// waits on it while delivery is paused because our heartbeats are overdue.
 func (ps *peers) leaseRenewed() <-chan struct{} {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -214,8 +216,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease is called when we read our own message number seq back from Kafka. Our peers see the same message, so they will consider us
-// alive for at least AckWait after we sent it. renewLease moves ps.leaseEnd forward accordingly, with a safety margin.
+// renewLease extends the time for which we may deliver records. It is called when we read one of our own messages back from Kafka. Our
+// peers see that message too, so they consider us alive for AckWait after we sent it. To be safe, we use only 3/4 of that time.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))

@@ -21,13 +21,13 @@ type position struct {
 //	kind 'b': a bitmap with one bit per offset, starting at prefix
 //	kind 'r': run lengths as varints, alternating between unacked and acked
 //
-// Each commit uses the bitmap or the run lengths, whichever is shorter.
+// Each commit uses whichever of these two encodings is shorter.
 const (
 	positionTag = "s1"
 	// metadataBytes is a broker's default limit on a commit's metadata (offset.metadata.max.bytes).
 	metadataBytes = 4096
-	// spanLimit is how far past the oldest unacked record we deliver, in offsets. A commit may need one bit for each of those offsets, to
-	// say whether it is acked, and the bits must fit in metadataBytes.
+	// spanLimit is how many offsets delivery may run ahead of the oldest unacked record. We store out-of-order acks in a commit's metadata,
+	// at worst as one bit per offset. This limit keeps that bitmap within metadataBytes.
 	spanLimit = (metadataBytes-2)/4*3*8 - 64
 )
 

@@ -46,7 +46,8 @@ func (b *Backend) publishAfterSync(ctx context.Context, log string, r *backend.R
 		if err = b.publishTo(ctx, e, r); !errors.Is(err, backend.ErrTooLarge) {
 			return err
 		}
-		// We make a log read-only by giving its topic a tiny size limit. Loop once more, to see whether that caused this error.
+		// "Too large" may also mean that the log was just made read-only, because we do that by giving its topic a tiny size limit. The
+		// next iteration rereads the catalog to find out.
 		refused, by = err, e.Incarnation
 	}
 }
@@ -67,7 +68,8 @@ func (b *Backend) openLog(ctx context.Context, log string) (*logEntry, error) {
 	return e, err
 }
 
-// publishTo is like publish, but handles an unknown topic: it retries if the topic is merely new, and fails if it was deleted.
+// publishTo publishes a record. If the broker does not know the topic, publishTo checks whether the topic was deleted. If it was not, the
+// broker was only lagging, and publishTo tries once more.
 func (b *Backend) publishTo(ctx context.Context, e *logEntry, r *backend.Record) error {
 	err := b.publish(ctx, e, r)
 	if !errors.Is(err, backend.ErrNotFound) {

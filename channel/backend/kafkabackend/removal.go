@@ -40,8 +40,8 @@ const segmentBytes = 64 << 20
 // remover periodically deletes the records that all groups have acked.
 type remover struct {
 	b *Backend
-	// ends holds each partition's end offset at the previous cleanup. We delete nothing newer, which gives a new consumer group time to
-	// commit its first offset.
+	// ends holds each partition's end offset at the previous cleanup. We delete nothing newer, because a consumer group that has only just
+	// started may need those records, and may have no committed offset yet to tell us so.
 	ends   map[transport.Partition]int64
 	logged map[string]bool // errors that were logged already
 }
@@ -150,8 +150,8 @@ func highestRanked(peers []string, of string) (first string) {
 // span is a range of offsets in a partition.
 type span struct{ start, end int64 }
 
-// removable returns the offset range to consider for deletion in each partition. It leaves out records written since the previous cleanup,
-// which a new group may still need.
+// removable returns, for each partition, the range of records that are old enough to delete: those that existed at the previous cleanup.
+// Newer records may be needed by a consumer group that has just started, and that we cannot see yet.
 func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transport.Partition]span, error) {
 	var all []transport.Partition
 	for _, l := range logs {

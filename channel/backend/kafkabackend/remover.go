@@ -17,16 +17,17 @@ import (
 // While DeleteIf checks that a log is empty, it blocks writes to the log and its side logs, including side logs created meanwhile. This
 // block is called a fence. Each fence has an ID, which is stored in the logs' catalog entries.
 //
-// To unblock the logs, a process first replaces that ID. A DeleteIf that is still running sees the change, and gives up. The main log is
-// unblocked last. So if the process dies halfway, the next EnsureLog finds the main log blocked, and finishes the job.
+// A process removes a fence in three steps. First it replaces the ID, which makes a DeleteIf that is still running give up. Then it
+// unblocks the side logs, and finally the main log. If the process dies halfway, the main log is still blocked, which tells the next
+// EnsureLog to finish the job.
 
 var _ backend.Remover = (*Backend)(nil)
 
 const (
 	// refusalLimit is how long DeleteIf waits for the brokers to start rejecting a log's records.
 	refusalLimit = 10 * time.Second
-	// catalogLag is how long publishers get to see in the catalog that they must stop writing to a log. DeleteIf waits this long if it
-	// cannot make Kafka reject the writes.
+	// catalogLag is how long we allow for a catalog change to reach all publishers. If DeleteIf cannot make Kafka reject writes to a log,
+	// it waits this long for the publishers to stop by themselves.
 	catalogLag = 2 * time.Second
 	// reopenLag is how long brokers may keep rejecting records after a log is unsealed.
 	reopenLag = time.Minute
@@ -64,8 +65,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return false, failure(what, err)
 }
 
-// deleteIf blocks writes to a log, and calls drained(). If that returns true, it marks the log as deleted in the catalog. The argument
-// "fence" is a unique ID that it stores in the log's entry. If someone replaces that ID meanwhile, the log is not deleted.
+// deleteIf blocks writes to a log, and marks it as deleted in the catalog if drained() returns true. The argument "fence" identifies this
+// attempt, and is stored in the log's catalog entry. Another process can cancel the deletion by overwriting it there.
 func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
 	if err := b.setFence(ctx, e, fence); err != nil {
 		return false, err
@@ -152,8 +153,8 @@ func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
 	return all.Wait()
 }
 
-// refuseRecords configures the topics of a log and its side logs to reject all records. If that fails, it relies on publishers to stop by
-// themselves: it waits for catalogLag, so that they have time to read in the catalog that the log is blocked.
+// refuseRecords makes Kafka reject all writes to a log and its side logs. If it cannot reconfigure a topic, it waits for catalogLag. By
+// then the publishers should have read in the catalog that the log is blocked, and stopped by themselves.
 func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
 	return b.eachOf(e, func(l *logEntry) error {
 		if l.Owner != nil {
@@ -162,7 +163,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 			}
 		}
 		if !l.Made {
-			// The topic does not exist yet. By the time it does, publishers will have read in the catalog that writes are blocked.
+			// There is no topic to block yet. Before one exists, publishers will have read in the catalog that they must not write.
 			return nil
 		}
 		limited, cancel := context.WithTimeout(ctx, refusalLimit)
@@ -182,7 +183,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 	})
 }
 
-// lift removes the temporary seal (fence) that DeleteIf put on a log. It stops if another process sets a new fence meanwhile.
+// lift allows writes to a log again after DeleteIf has blocked them. It stops if another process starts to block or unblock the log.
 func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	fence := newID()
 	if err := b.setFence(ctx, e, fence); err != nil {
@@ -210,8 +211,10 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses reports whether a "too large" error was caused by an aborted DeleteIf, rather than by the record. DeleteIf blocks writes by
-// giving the topic a tiny size limit. If that limit was left behind, stillRefuses restores the normal limit.
+// stillRefuses is called when Kafka rejects a record as too large. It reports whether an earlier DeleteIf is to blame.
+//
+// DeleteIf blocks writes by giving the topic a tiny size limit. If the log is then kept, restoring the normal limit may fail or take a
+// while. If the tiny limit is still set, stillRefuses tries again to restore the normal one.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false

@@ -13,9 +13,10 @@ const (
 	minInSync      = "min.insync.replicas"
 )
 
-// raiseMinInSync keeps one broker's failure from losing confirmed records, which Kafka's default min.insync.replicas of 1 allows. It
-// raises the setting on newly created topics to the replication factor minus one. That cannot always be done at creation: the cluster may
-// choose the factor, or reject the setting.
+// raiseMinInSync sets min.insync.replicas on new topics to the replication factor minus one. With Kafka's default of 1, the failure of one
+// broker could lose confirmed records.
+//
+// We cannot always set this when we create a topic: we may not know the replication factor yet, or the cluster may reject the setting.
 func (b *Backend) raiseMinInSync(made []createtopics.ResponseTopic) {
 	r := &incrementalalterconfigs.Request{}
 	for i := range made {

@@ -18,8 +18,9 @@ import (
 )
 
 // A broker's defaults, or somebody's later change, could make a topic delete records too soon. So we set all retention settings when we
-// create a topic. We check and correct them at startup, and about every ten minutes. If a topic keeps records too long, we leave it alone,
-// because lowering its settings would delete records. The exception is a retention set for a single log, which we enforce exactly.
+// create a topic. We check and correct them at startup, and about every ten minutes.
+//
+// Shortening a topic's retention deletes records. We do that only if the user has set a retention for that particular log.
 
 // Errors returned by Backend.Kept.
 var (
@@ -68,8 +69,8 @@ func newRetentionChecker(b *Backend) *retentionChecker {
 	}
 }
 
-// Kept checks whether Kafka keeps a log's records until they are acked. It returns ErrExpiring if records are at risk, or ErrExpired if
-// some were recently lost, wrapped with advice. It never waits for a broker.
+// Kept returns nil if Kafka keeps a log's records until they are acked. It returns ErrExpiring if unacked records are at risk, and
+// ErrExpired if some were recently lost. The error's text gives details for the operator. Kept never waits for a broker.
 func (b *Backend) Kept(log string) error {
 	k := b.retention
 	k.mu.Lock()
@@ -212,7 +213,8 @@ func (k *retentionChecker) check(ctx context.Context, topics []topicRules) error
 	return nil
 }
 
-// reread fetches the topics' settings into the given map. After a change it polls, because brokers apply changes with a delay.
+// reread fetches the topics' current settings into the map "has". Pass changed=true if we have just corrected them. Brokers apply changes
+// with a delay, so reread then polls for a while, until the settings are right.
 func (k *retentionChecker) reread(ctx context.Context, topics []topicRules, has map[string]map[string]string, changed bool) error {
 	for begun := time.Now(); ; {
 		again, err := k.b.describe(ctx, topics)

@@ -6,16 +6,15 @@ package kafkabackend
 //	out --enter--> entering --> in --resign--> resigning --> resigned --exit--> exiting --> out
 //	                             \----------- exit, if it does not lead ----------/
 //
-// A group's leader runs an assigner, which hands out records and commits offsets. A message in the coordination topic can make another
-// process the leader, from that message's offset on. The new assigner must not start before the old one has made its final commit:
+// A group's leader runs an assigner, which hands out records and commits offsets. Two assigners must never be active at once. So when a
+// message in the coordination topic makes another process the leader, the handover goes like this:
 //
-//   - Each member sends a new leader one hello message, which lists its unacked records. A former leader makes its final commit first.
-//   - A leader that wants to leave the group resigns first. It stays an ordinary member until it has made its final commit.
-//   - The new leader waits for every process that was a member when it took over. Each must send a hello, leave, or be declared dead. If
-//     the new leader has led before, it also waits for its own final commit from that time.
+//  1. The old leader stops its assigner and makes a final commit. If it wants to leave the group, it stays a member until that is done.
+//  2. Each member, including the old leader, sends the new leader a hello message that lists its unacked records.
+//  3. The new leader starts its assigner once every process that was a member at the change has sent a hello or left. A member that takes
+//     too long is declared dead. If the new leader has led before, it also waits for its own final commit.
 //
-// So each group has at most one active assigner. The exception is a process that was declared dead, but that process stops by itself when
-// its heartbeats are overdue (peers.holdsLease). If a member's hello takes too long, the leader declares that member dead.
+// An old leader that was declared dead takes no part in this. It stops by itself when its heartbeats are overdue (peers.holdsLease).
 type role struct {
 	status      roleStatus
 	me          string
@@ -106,8 +105,8 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether we lead the group, and a message's sender already knew that. If not, the message was meant for another
-// leader. The argument is the offset up to which the sender had read the coordination topic.
+// isForThisTerm reports whether a message to the group's leader is meant for us. The argument says how far the sender had read the
+// coordination topic. If it had not reached the offset at which we became leader, it was writing to an earlier leader.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
 // hello records that the given peer has reported its unacked records (msgHello), so the leader no longer waits for that peer.
@@ -122,7 +121,8 @@ func (r *role) finished() duties {
 	return r.proceed()
 }
 
-// enterOrExit returns the next step towards joining the group if wanted is true, or towards leaving it otherwise.
+// enterOrExit moves this process towards being in the group (wanted=true) or out of it. It returns which message the caller must send for
+// that, if any. A leader needs two steps to leave: it resigns first, and exits after its final commit.
 func (r *role) enterOrExit(wanted bool) duties {
 	switch {
 	case wanted && r.status == out:
@@ -139,8 +139,8 @@ func (r *role) enterOrExit(wanted bool) duties {
 	return 0
 }
 
-// countBeat is called on each of our heartbeats. A new leader must wait for its peers to report their unacked records. After maxOwedBeats
-// heartbeats of waiting, countBeat returns the peers that have not reported, so that the caller can expel them.
+// countBeat limits how long a new leader waits for its peers to report their unacked records. Call it on each of our heartbeats. After
+// maxOwedBeats calls, it returns the peers that have not reported, and the caller declares them dead.
 func (r *role) countBeat() (expel []string) {
 	if !r.leading || r.begun || len(r.awaited) == 0 {
 		return nil
@@ -155,7 +155,8 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset starts over outside the group, under a new peer ID. It keeps r.uncommitted, because those commits are still in progress.
+// reset returns to the initial state when this process gets a new peer ID. Commits from our time as leader may still be running, so their
+// count is kept.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// Brokers delete the offsets of a group that has not committed for offsets.retention.minutes, a week by default. A running
-// process commits every hour, but after a longer downtime all acked records would be redelivered. So positions are also saved in
-// the catalog, where they do not expire:
+// Kafka deletes the offsets of a group that has not committed for offsets.retention.minutes, a week by default. A running process prevents
+// that by committing every hour. But if Sidestep were down for over a week, acked records would be redelivered. So we also back up each
+// group's offsets in the catalog, where they do not expire:
 //
 //	commit    every 20 ms                          used if it exists
 //	catalog   when a group becomes idle, every 5 minutes while it is busy,
 //	          and when a leader retires            used if the commit has expired
 //
-// The commit and the catalog's copy both list only acked records. An outdated one can cause redeliveries, but never skips a record.
+// An outdated commit or backup is safe to use. It only lacks the latest acks, so records may be redelivered, but are never skipped.
 
 const kindPosition = "position"
 
@@ -36,7 +36,7 @@ func (e *groupEntry) positionKey() []byte {
 	return key(kindPosition, []byte(e.Incarnation), []byte(e.Group), []byte(e.ID))
 }
 
-// applyPosition updates k.saved from a catalog record with a group's positions. The caller must hold k.mu.
+// applyPosition handles a catalog record that holds the backup of a group's committed offsets. The caller must hold k.mu.
 func (k *catalog) applyPosition(incarnation, group, id string, w *transport.Record) {
 	var at []savedPosition
 	c := k.groups[incarnation][group]
@@ -105,7 +105,8 @@ func (a *assigner) save(ctx context.Context) {
 	}
 }
 
-// savePositions saves the positions of idle groups, and of busy groups every saveInterval.
+// savePositions backs up the offsets of the groups that we lead to the catalog. A group is backed up when its offsets stop changing, and
+// every saveInterval while they keep changing.
 func (b *Backend) savePositions(ctx context.Context) {
 	var due []*assigner
 	for _, g := range b.leads() {

@@ -140,8 +140,8 @@ func (b *Backend) leaderSeals(ctx context.Context, p transport.Partition) bool {
 	return err == nil && most < transport.BatchHeaderBytes
 }
 
-// probeError returns the error for a test write with an unexpected result. Even success is an error, because the test write has a
-// deliberately wrong checksum.
+// probeError returns err, or an error of its own if err is nil. We test whether a topic blocks writes by sending a batch with a wrong
+// checksum, so a broker should never accept that batch.
 func probeError(err error) error {
 	if err == nil {
 		return fmt.Errorf("a batch with a wrong checksum was taken: %w", backend.ErrUnavailable)

@@ -15,8 +15,8 @@ import (
 //	group 6ba7b810             of i1, id g1
 //	log default/greet-0//...   of i1, id g1     <- exists as long as both do
 //
-// So deleting the main log or the group from the catalog implicitly deletes its side logs. This works even for an old release that knows
-// nothing of side logs. The deleting process then removes their topics and entries. If it fails to, another process does so later.
+// A side log counts as deleted as soon as its main log or its group is gone from the catalog. So even an old release that knows nothing of
+// side logs deletes them. Their topics and entries are cleaned up afterwards, by the deleting process or later by another one.
 
 var _ backend.SideFinder = (*Backend)(nil)
 
@@ -58,7 +58,7 @@ type owner struct {
 	Group string `json:"group,omitempty"` // the group's ID, or "" if the group did not exist yet
 }
 
-// ownerOf returns the owner for a new side log, or nil if name is not a side log.
+// ownerOf returns the IDs of the main log and the group that the named side log belongs to. It returns nil if the log is not a side log.
 func (b *Backend) ownerOf(name string) (*owner, error) {
 	log, group, _, ok := backend.ParseSideLog(name)
 	if !ok {
@@ -75,7 +75,7 @@ func (b *Backend) ownerOf(name string) (*owner, error) {
 	return o, nil
 }
 
-// ownGroup returns the consumer group that is part of a side log's name. It returns "" for a main log or a partition.
+// ownGroup returns the name of the consumer group that a side log was created for, or "" if the log belongs to no single group.
 func (e *logEntry) ownGroup() string {
 	if _, group, _, _ := backend.ParseSideLog(string(e.Name)); !backend.IsPartition(string(e.Name)) {
 		return group
@@ -83,7 +83,8 @@ func (e *logEntry) ownGroup() string {
 	return ""
 }
 
-// owned returns false for an orphan: a side log whose main log or consumer group was deleted. The caller must hold k.mu.
+// owned reports whether the main log and the consumer group that a side log belongs to still exist. It is always true for a main log. The
+// caller must hold k.mu.
 func (k *catalog) owned(e *logEntry) bool {
 	if e.Owner == nil {
 		return true
@@ -103,7 +104,8 @@ func (k *catalog) owned(e *logEntry) bool {
 	return ok && g.ID == e.Owner.Group
 }
 
-// lookupSide chooses among competing catalog entries for a side log. It returns the earliest whose main log and group still exist.
+// lookupSide returns a side log's valid catalog entry. There can be several entries, for example if processes raced to create the log. The
+// valid entry is the oldest one whose main log and group still exist.
 func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool) {
 	for _, e := range c.live {
 		if (!found || e.birth < holds.birth) && k.owned(e) {
@@ -167,8 +169,8 @@ func (k *catalog) allSides(incarnation string) []*logEntry {
 	return k.sidesOf(incarnation, "")
 }
 
-// adopt attaches existing side logs to a recreated main log, so that their records are not lost. This is needed after someone deletes the
-// main log's topic directly in Kafka.
+// adopt attaches existing side logs to a new main log. If someone deletes a log's topic directly in Kafka, we recreate the log under a new
+// ID. Its side logs still refer to the old ID, and would otherwise be deleted with all their records.
 func (b *Backend) adopt(ctx context.Context, by *logEntry, sides []*logEntry) error {
 	for _, e := range sides {
 		adopted := *e
@@ -214,8 +216,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. A side log must be an orphan in two calls in a
-// row, because another process may be recreating its main log and about to reattach it.
+// removeLeft runs periodically, and deletes side logs whose main log or group is gone. A dead process or an older release can leave them
+// behind. It deletes only those that its previous run found too, in case another process is just recreating the main log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -255,8 +257,8 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes a group's side logs one by one. Deleting the group is not enough: a side log that was created before the group does
-// not know the group's ID, and would survive.
+// deleteSidesOf explicitly deletes a group's side logs. Normally they disappear with the group, because their catalog entries refer to the
+// group's ID. But a side log that was created before its group has no such reference.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

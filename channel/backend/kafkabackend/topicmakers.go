@@ -6,15 +6,15 @@ import (
 )
 
 // makers tracks the processes that are creating topics. Processes that start together need the same thousands of topics, and would flood
-// the broker if each created and polled them all. So the first process to write a log's catalog entry (its claim) creates the topic. The
-// others wait until the catalog marks the log as made:
+// the broker if each created them all. So only the first process to add a log to the catalog (to "claim" it) creates its topic. That
+// process then sets Made in the log's entry, and the others wait for this:
 //
 //	A  claim ----> topic made ----> "made"
 //	B  finds A's claim ....................> goes on
 //	C  finds A's claim ...> A is not heard of for AckWait: makes the topic, "made"
 //
-// The waiting processes judge by the creator's catalog writes whether it is alive; it keeps writing while it creates topics. If it has
-// written nothing since we connected, it may be long dead, so we do not wait for it.
+// The creating process may die, so the others wait only while it keeps writing to the catalog. If it has written nothing since we
+// connected, it may be long dead, and we do not wait at all.
 type makers struct {
 	heard   map[string]time.Time     // when a process last wrote to the catalog; nil until the catalog has been read once
 	waiting map[string]chan struct{} // keyed by log name; closed after the log's next change
@@ -54,8 +54,8 @@ func (k *catalog) wakeWaiters() {
 	k.makers.changed = nil
 }
 
-// watch is for waiting while another process creates a log. It returns the log's catalog entry (or nil), the time of the creator's last
-// write to the catalog, and a channel that closes when the entry changes.
+// watch returns a log's catalog entry (or nil), and a channel that is closed when the entry changes. It also returns when the entry's
+// author last wrote to the catalog, so that the caller can stop waiting for a process that has died.
 func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -42,8 +42,8 @@ func keepFor(d time.Duration) string {
 	return strconv.FormatInt(d.Milliseconds(), 10)
 }
 
-// logRules returns the rules for a topic with the given retention. The age of records is measured by the broker's clock, because
-// a client may send any timestamp.
+// logRules returns the settings that a topic needs in order to keep records for the given time. They include LogAppendTime, because a
+// record with a wrong client timestamp could otherwise expire early.
 func logRules(keep time.Duration) []rule {
 	ms := keepFor(keep)
 	return []rule{

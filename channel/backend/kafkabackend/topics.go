@@ -56,7 +56,8 @@ func replicated(replicas int) []setting {
 // peersRetention returns the retention of the fleet topic, which carries the messages between processes.
 func (b *Backend) peersRetention() time.Duration { return max(10*time.Minute, 10*b.config.AckWait) }
 
-// makeOwnTopics creates the catalog and fleet topics if they are missing.
+// makeOwnTopics creates Sidestep's two internal topics if they are missing: the catalog, and the "fleet" topic for messages between
+// processes.
 func (b *Backend) makeOwnTopics(ctx context.Context) error {
 	catalog := append(replicated(b.config.Replicas), settingsOf(catalogRules())...)
 	catalog = append(catalog,

@@ -32,7 +32,7 @@ type Store struct {
 	changed chan struct{}            // closed and replaced whenever waiters should look for a record again
 	resting map[*subscription]func() // pending wake callbacks from Rest
 
-	// lives counts the calls of Store.Empty, which simulates data loss. lost maps a log's name to the number of the call that wiped it.
+	// lives counts how often Store.Empty has wiped the store. For each wiped log, the map holds that count as of the log's latest wipe.
 	lives int
 	lost  map[string]int
 

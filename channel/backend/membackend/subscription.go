@@ -143,7 +143,8 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	return true
 }
 
-// wasGiven reports whether a record forwarded with Give is waiting in s.given. It drops records that are no longer assigned to s.
+// wasGiven reports whether s has a record to receive that another subscription forwarded to it. It first discards forwarded records that s
+// no longer owns.
 func (s *subscription) wasGiven() bool {
 	for len(s.given) > 0 {
 		if p, _ := s.given[0].Token.(*pending); p.holder == s {

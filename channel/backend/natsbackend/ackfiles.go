@@ -40,8 +40,8 @@ type ackFiles struct {
 	buf   []byte
 	files []*ackFile // new acks are appended to the last file
 	next  int
-	// left holds acks from closed subscriptions and from before a restart, keyed by consumer. The consumer's next subscription inherits
-	// them.
+	// left holds recent acks from closed subscriptions and from before a restart, by JetStream consumer. The server may still redeliver
+	// those records, so the next subscription uses these acks to recognize them.
 	left map[string]recentAcks
 }
 
@@ -97,8 +97,8 @@ func (a *ackFiles) take(consumer string) recentAcks {
 	return acks
 }
 
-// leave passes a closing subscription's recent acks on to the consumer's next subscription, which can then recognize records that were
-// already acked.
+// leave saves the recent acks of a subscription that is closing. If the server redelivers those records, the next subscription to the same
+// JetStream consumer can tell that they were already acked.
 func (a *ackFiles) leave(consumer string, acks recentAcks) {
 	if a == nil || acks.len() == 0 {
 		return

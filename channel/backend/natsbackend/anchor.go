@@ -8,13 +8,14 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The server stores a stream in files of a few MiB. When the last record in the current file is acked, the server deletes the
-// file and starts a new one, which takes 0.2 ms. A stream whose records are acked immediately would pay that for every record. To
-// keep the file from emptying, we publish anchors: short-lived messages that no one fetches. An active stream gets a new anchor
-// every second and every anchorBytes, so that the current file contains one.
+// An anchor is a short-lived dummy message that nobody fetches. We publish anchors for two reasons.
 //
-// An anchor is also published within a second of any change to a stream, so that a record is never the last message for long.
-// When the server compacts its files, it may delete a stream's last message even if it is unacked (see lastmessage.go).
+// The first is speed. The server stores a stream in files of a few MiB. When all records in the current file are acked, it deletes the file
+// and starts a new one, which takes 0.2 ms. If records are acked immediately, that happens for every record. An anchor keeps the file from
+// becoming empty, so an active stream gets one every second and every anchorBytes.
+//
+// The second is a server bug that can delete a stream's last message, even if it is unacked (see lastmessage.go). We publish an anchor
+// within a second of any change to a stream, so that the bug hits the anchor and not a record.
 const (
 	anchorConsumer = "anchor"
 	anchorInterval = time.Second
@@ -23,8 +24,8 @@ const (
 	ttlHeader      = "Nats-TTL"
 )
 
-// use counts the bytes published to the stream, and requests a dummy message when one is due. Without dummy messages, the server would
-// delete and recreate its current file whenever all records in it are acked, which is slow.
+// use counts the bytes published to the stream. The server is slow if its current file keeps becoming empty, so we keep a dummy message in
+// that file. This method requests a new dummy message when publishing resumes, and after every anchorBytes.
 func (s *shard) use(size int) {
 	n := s.used.Add(int64(size))
 	if n > int64(size) && n < anchorBytes {
@@ -36,14 +37,15 @@ func (s *shard) use(size int) {
 	}
 }
 
-// touch marks the stream as changed, so that it gets a dummy message on the next tick. Reading the flag first avoids contended writes.
+// touch marks the stream as changed. The next tick then appends a dummy message, because a server bug can lose a stream's last message.
 func (s *shard) touch() {
-	if !s.touched.Load() {
+	if !s.touched.Load() { // read first, to avoid contended writes
 		s.touched.Store(true)
 	}
 }
 
-// anchor keeps publishing short-lived dummy messages (anchors) to the active streams, until the Backend is closed.
+// anchor publishes short-lived dummy messages to the active streams until the Backend is closed. They keep the server from constantly
+// deleting and recreating its files, and protect records from a server bug (see the top of this file).
 func (b *Backend) anchor() {
 	t := time.NewTicker(anchorInterval)
 	defer t.Stop()
@@ -67,20 +69,21 @@ func (b *Backend) anchor() {
 	}
 }
 
-// anchor publishes a short-lived dummy message, to guard against a server bug that can delete a stream's last message. Errors are ignored:
-// the next activity or reconnect tries again.
+// anchor appends a short-lived dummy message to the stream. A server bug can delete a stream's last message, and will then hit the dummy
+// instead of a record. Errors are ignored: the next activity or reconnect tries again.
 func (s *shard) anchor() {
 	if !s.b.catalog.supportsTTL.Load() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// Create a consumer for the dummy messages, once. Skip this if we remove acked records ourselves. The consumer is then unnecessary, and
-	// other processes would conclude from it that an older release is running (olderprocesses.go).
+	// With interest retention, JetStream drops a message at once if no consumer wants it. So create a consumer for the dummy messages.
+	//
+	// If we delete acked records ourselves (trims), we do not need this consumer, and must not create it. Other processes would take it as
+	// a sign that an older release is running (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Mark the consumer as existing before we create it. If someone deletes it right away, watchDeletions clears the mark. Setting the
-		// mark afterwards could undo that.
+		// Set s.anchorable before creating the consumer. watchDeletions clears it when the consumer is deleted, which may happen right
+		// away. If we set it afterwards, we could overwrite that and believe that the consumer still exists.
 		s.anchorable.Store(life)
-		// With interest retention, JetStream would drop the dummy message at once if no consumer matched its subject.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)
 		defer cancel()
 		err := s.createConsumer(ctx, jetstream.ConsumerConfig{

@@ -41,7 +41,7 @@ type Backend struct {
 	deliveries chan *nats.Msg
 	// large is a semaphore that limits concurrent fetches of records too large for a subscription's buffer.
 	large chan struct{}
-	// unanchored queues the streams that may be due for a dummy message. See anchor.go for why they need one.
+	// unanchored queues the streams that may need a new dummy message, which keeps the server's current file from emptying (anchor.go).
 	unanchored chan *shard
 
 	ctx     context.Context // canceled when the Backend is closed
@@ -259,7 +259,7 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Make the client library require TLS. If Config.Plain may allow a fallback to plain text, our dialer decides instead.
+	// Make the client library insist on TLS, unless Config.Plain is set. In that case our dialer decides whether plain text is acceptable.
 	if b.config.secure() && b.config.Plain == nil {
 		if _, err := b.config.tls(); err != nil {
 			return nil, err
@@ -344,8 +344,8 @@ func (b *Backend) reconnected() {
 	})
 }
 
-// checkServer warns if the server is too old, and protects each stream's last record from a server bug (lastmessage.go). It runs
-// after every connect, because the server may have changed.
+// checkServer runs after every connect, because we may have reached a different server. It warns if the server is too old. It also has a
+// dummy message appended to each non-empty stream, because a server bug can lose a stream's last message (lastmessage.go).
 func (b *Backend) checkServer() {
 	if !b.catalog.supportsTTL.Load() && b.ctx.Err() == nil {
 		b.config.Logger.Warn("the NATS server is older than 2.11, or one of its cluster is", "error", errNoTTL)

@@ -13,7 +13,8 @@ const (
 	maxPublishDelay = 25 * time.Millisecond
 	// maxAckDelay limits how long an ack waits for more acks. If the process dies meanwhile, the record is delivered again.
 	maxAckDelay = 10 * time.Millisecond
-	// A subscriber may have only so many unacked records. Records whose acks we delay may use up 1/delayedAckShare of that limit.
+	// A record whose ack we delay still counts against the subscription's limit of unacked records. So we send the delayed acks as soon as
+	// they take up 1/delayedAckShare of that limit.
 	delayedAckShare = 8
 )
 
@@ -48,8 +49,8 @@ func (p *publishBatches) await() (done func()) {
 	return func() { close(confirmed) }
 }
 
-// settleInBatch acks a record after a short delay, so that several acks go out together. Acks for side logs and ordered logs are never
-// delayed, because their readers rely on knowing which records are still unacked. m.mu must be held.
+// settleInBatch acks a record after a short delay, so that several acks go out together. During the delay, the server still counts the
+// record as unacked. That would mislead the readers of side logs and ordered logs, so those are acked at once. m.mu must be held.
 func (m *member) settleInBatch(h *holding) {
 	if m.b.config.Replicas == 1 || m.entry.Of != "" || m.order != nil {
 		m.settle(h)

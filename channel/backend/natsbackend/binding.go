@@ -76,8 +76,8 @@ func appendHeaders(dst []byte, r *backend.Record) []byte {
 	return dst
 }
 
-// expressible reports whether r's headers and key can be sent as NATS headers, instead of being packed into the payload. A record with no
-// headers and no key must be packed too, because readers unpack every message that has no headers.
+// expressible reports whether r's headers and key can be sent as NATS headers. If not, we encode the whole record into the payload. Readers
+// expect that encoding in any message without headers, so it is also used for a record with no headers and no key.
 func expressible(r *backend.Record) bool {
 	if len(r.Header) == 0 && r.Key == "" {
 		return false
@@ -154,8 +154,8 @@ func appendEscaped(dst []byte, s string) []byte {
 	return dst
 }
 
-// decodeMessage decodes the message p into r. The bool says whether p begins with a header block. r.Data aliases p; the key and
-// headers share one copied string. Messages from other programs are decoded as they are, without validation.
+// decodeMessage decodes the NATS message p into r. Pass headed=true if p begins with a header block. r.Data points into p, while the key
+// and headers are copied. Messages from other programs are not validated.
 func decodeMessage(p []byte, headed bool, r *backend.Record) error {
 	if !headed {
 		return decodePayload(p, r)

@@ -15,17 +15,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// A side log has one group, and a record is removed when that group acks it, so every record left on the log's subject is
-// unacked. Each request returns the subject's first record at or after a given sequence. Browse sends several requests in
-// parallel:
+// Browse lists the unacked records of a side log. Acked records are removed from such a log, so it simply lists all messages on the log's
+// subject. It asks the server for the subject's first message at or after a given sequence, and sends several such requests in parallel:
 //
 //	sequences  41 42 43 44 45 46 47 48      requested from 41, 42, 43 and 44 at once
 //	records    a     b        c     d       answers: a, b, b and c; the next request is from 47 on
 //
-// An embedded server's store is read directly, without requests.
+// If the NATS server is embedded in this process, Browse sends no requests, and reads the server's store directly.
 const (
-	// Browse doubles its batch size until a batch reaches browseBytes. A batch has at most maxBrowseRequests records from a remote server,
-	// or browseBatch from an embedded one.
+	// Browse reads records in batches. It starts with one record, and doubles the number while a batch is smaller than browseBytes. The
+	// number is capped at maxBrowseRequests for a remote server, and at browseBatch for an embedded server.
 	maxBrowseRequests = 32
 	browseBatch       = 512
 	browseBytes       = 256 << 10
@@ -38,8 +37,8 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	// A workflow reads its log of call results after every write, so this must be fast. Try the cached catalog entry first, to save a
-	// request. If we find any record, the log still exists and the cached entry was valid.
+	// Fast path for the log in which a workflow stores the results of its calls, because that log is browsed after every write. We save a
+	// request by using the cached catalog entry. If we find a record, the log still exists, so the entry was not stale.
 	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
 		shown := false
 		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
@@ -73,7 +72,8 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if b.late.has(e.Incarnation, name) {
 		return nil
 	}
-	// We remember our own acks only until the server's ack floor covers them. Copy them before reading the floor, or we could miss some.
+	// A record is acked if the server's ack floor has passed it, or if it is in our own list of acks. We drop acks from that list as the
+	// floor rises. So copy the list before reading the floor, or an ack could be missing from both.
 	acks := b.shards[e.shard].trim.acksOf(name)
 	i, err := b.groupInfo(ctx, &e, name, group)
 	if err != nil {

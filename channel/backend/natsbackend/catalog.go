@@ -131,13 +131,13 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Do not create an empty catalog if data streams already exist. Only the missing catalog can tell which log their records belong
-		// to.
+		// If there are streams with records, the catalog was lost. Do not replace it with an empty one, because we would no longer know
+		// which log each record belongs to.
 		var orphan string
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
 		}
-		// Look for the catalog again, because another process may have just created both the catalog and a data stream.
+		// Before we report the catalog as lost, look for it once more. Another process may have just created it, and the other stream too.
 		s, err = js.Stream(ctx, c.Name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) && orphan != "" {
 			return nil, fmt.Errorf("stream %s, which says whose records stream %s holds, is gone: see in the broker's log why, and restore it; or, "+
@@ -187,8 +187,8 @@ func (c *catalog) lastSeen(log string) (entry, bool) {
 	return e, ok
 }
 
-// probable is like catalog.read, but saves a request by guessing. If the catalog was empty at startup, it assumes that an uncached log
-// does not exist. A wrong guess is safe: the attempt to create the log's entry then fails with errConflict.
+// probable returns the entry of a log that EnsureLog is about to create. If the catalog was empty at startup and we have not seen the log
+// since, it reports the log as missing without asking the server. If the log does exist, creating it fails safely with errConflict.
 func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	if _, seen := c.lastSeen(log); c.fresh.Load() && !seen {
 		return entry{Name: log, State: deleted}, nil
@@ -210,8 +210,8 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
-	// If the server has lost the log, we must return ErrLost and not ErrNotFound. Check for that before the read too: EnsureLog may
-	// recreate the log and clear its "lost" flag just after our read has found nothing.
+	// A log that the server has lost must yield ErrLost, not ErrNotFound. Checking the "lost" flag only after the read would be a race: our
+	// read finds nothing, EnsureLog recreates the log and clears the flag, and we return ErrNotFound.
 	wasLost := c.isLost(log)
 	e, err := c.read(ctx, log)
 	if err != nil {
@@ -303,7 +303,7 @@ func (c *catalog) remember(e entry) {
 	}
 }
 
-// noteGroup records in the cached entry of a side log that its consumer exists.
+// noteGroup caches the fact that a side log's JetStream consumer exists, so that we need not ask the server again.
 func (c *catalog) noteGroup(e entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -386,8 +386,8 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease. If we were only waiting for another process's lease to expire, release saves the expected expiry time, so
-// that our next attempt need not wait a full TTL again.
+// release gives up the lease, or stops waiting for it. We may take over another process's lease after watching it go unrenewed for a full
+// TTL. If we were still watching, release saves that timer, so that our next attempt can continue it.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

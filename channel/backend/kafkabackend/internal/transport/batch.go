@@ -89,7 +89,8 @@ type BatchReader struct {
 	// The following fields describe the current batch, and are set by Next.
 	First, Last int64 // offsets
 	Control     bool
-	// Aborted is always false unless the BatchReader came from Fetched.Batches, which knows the aborted transactions.
+	// Transactional says that the batch was written in a transaction, and Aborted that this transaction was aborted. Only a reader from
+	// Fetched.Batches can detect aborts.
 	Transactional, Aborted bool
 
 	aborts             aborts

@@ -17,7 +17,8 @@ import (
 //	ce_name, :name, ce-name   <-->  :name: value       (headers the first two lines would
 //	   encoded otherwise                                confuse; no token has a colon)
 //
-// A record that we wrote decodes to exactly the original. Headers from other clients are decoded by the first two rows of the table.
+// Encoding a record and decoding it again gives exactly the original. When we read another client's record, "ce_name" headers become
+// "ce-name" headers, and ordinary headers stay as they are.
 
 // appendEvent appends r to a batch. delta is the record's index in the batch.
 func appendEvent(dst []byte, delta int, r *backend.Record) []byte {
@@ -107,7 +108,7 @@ func appendHeader(dst []byte, h *backend.Header) []byte {
 // plain reports whether c needs no percent-encoding in a header value (CloudEvents HTTP binding v1.0.2, section 3.1.3.2).
 func plain(c byte) bool { return c > ' ' && c < 0x7f && c != '"' && c != '%' }
 
-// canonical reports whether decoding s and encoding it again gives s.
+// canonical reports whether s is percent-encoded exactly as we would encode it, so that it survives decoding and encoding unchanged.
 func canonical(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' {

@@ -19,10 +19,11 @@ import (
 //	                    lane 2: ...                  | lane 0 adopts them when it
 //	                    lane 5: long poll 10 ms      v begins its next poll
 //
-// A partition cannot be added to a poll that is already in flight, so it goes to the next free lane. The higher a lane's number, the
-// shorter its poll timeout, so some lane is always free soon. Idle partitions move to lanes with longer timeouts, and end up in lane 0. An
-// idle process therefore polls only once every 5 s, yet no record waits for a long poll to end. Each lane sends only the changes since its
-// last poll (KIP-227).
+// We need several lanes because a partition cannot be added to a poll that is in flight. With one lane, a partition that we want to read
+// now could wait 5 s for that poll to end. With several, it goes to the next free lane. The last lanes have very short timeouts, so one of
+// them is always free soon.
+//
+// Partitions without new records move to lanes with longer timeouts, and end up in lane 0. So an idle process polls only every 5 s.
 type Fetcher struct {
 	b *Broker
 
@@ -31,7 +32,8 @@ type Fetcher struct {
 	ready []*PartitionReader
 }
 
-// pollWaits holds the long-poll timeout of each fetch connection (lane).
+// pollWaits holds the long-poll timeout of each of a Fetcher's parallel fetch loops. Long timeouts make idle partitions cheap to watch.
+// Short timeouts ensure that some loop is soon free to take on another partition.
 var pollWaits = []time.Duration{
 	5 * time.Second, time.Second, 200 * time.Millisecond, 50 * time.Millisecond, 20 * time.Millisecond, 10 * time.Millisecond,
 }
@@ -39,13 +41,13 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit keeps busy partitions out of a large long poll, because Kafka scans all of a poll's partitions for every response. Once
-	// the first fetch loop polls more partitions than this, it leaves busy partitions to the other loops, if one is free.
+	// idleLaneLimit is the number of partitions above which the first fetch loop leaves further partitions to other free loops. The first
+	// loop polls all idle partitions. One busy partition among them would make Kafka scan them all for every response.
 	idleLaneLimit = 128
 )
 
-// PartitionReader receives one partition's records from a Fetcher. Call Fetcher.Set to request an offset. The Fetcher then calls Take with
-// the result and that offset. Take may be called twice for the same offset.
+// PartitionReader receives one partition's records from a Fetcher. Call Fetcher.Set to say where to read. The Fetcher then calls Take with
+// the records and the offset at which the fetch started. Take may be called twice for the same offset.
 type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
@@ -165,9 +167,7 @@ func (l *lane) work() {
 	}
 }
 
-// nextPoll chooses the partitions for this fetch loop's next request. The loop keeps its partitions, and adds those that no loop is
-// polling. It also takes over idle partitions from loops with shorter poll timeouts. With nothing to fetch, it marks itself free and
-// returns nil.
+// nextPoll returns the partitions for this fetch loop's next request. If there are none, it marks the loop as free and returns nil.
 func (l *lane) nextPoll() []fetchTarget {
 	f := l.f
 	f.mu.Lock()
@@ -189,6 +189,7 @@ func (l *lane) nextPoll() []fetchTarget {
 		kept = append(kept, u)
 		return true
 	}
+	// Keep the partitions of the previous request.
 	for _, u := range l.readers {
 		if !u.wants || u.isReady || u.beingPolled() {
 			continue
@@ -198,6 +199,7 @@ func (l *lane) nextPoll() []fetchTarget {
 			f.ready = append(f.ready, u)
 		}
 	}
+	// Add the partitions that no loop is polling.
 	later := f.ready[:0]
 	busy := l.level == 0 && len(kept) > idleLaneLimit && f.anyFree(1)
 	for _, u := range f.ready {
@@ -212,6 +214,7 @@ func (l *lane) nextPoll() []fetchTarget {
 	}
 	clear(f.ready[len(later):])
 	f.ready = later
+	// Take over idle partitions from the loops with shorter timeouts.
 	for _, higher := range f.lanes[l.level+1:] {
 		for _, u := range higher.readers {
 			if higher.busy && u.wants && u.idle && u.polls[higher.level].offset == u.offset && !u.polls[l.level].active {

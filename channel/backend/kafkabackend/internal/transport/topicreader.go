@@ -21,7 +21,7 @@ type TopicReader struct {
 	apply     func(offset int64, w *Record)
 	// BatchApplied is called after each batch of records.
 	BatchApplied func()
-	// Skipped is called when records were removed before they were read.
+	// Skipped is called when Kafka has deleted records that we had not read yet. Reading resumes at the given offset.
 	Skipped func(to int64)
 	// Missing is called while the topic does not exist.
 	Missing func()
@@ -246,8 +246,8 @@ func (t *TopicReader) poll(l *link) error {
 	return nil
 }
 
-// restart rewinds the reader to the start of the topic, and stores the topic's ID. notify() discards the state built from the old records.
-// It runs first, so that nobody sees the new ID together with the old state.
+// restart rewinds the reader to the start of the topic, which may have a new ID. It first calls notify(), in which the reader's owner
+// discards what it has read so far. That way, nobody sees the new topic ID together with data from the old topic.
 func (t *TopicReader) restart(id TopicID, notify func()) {
 	notify()
 	t.mu.Lock()

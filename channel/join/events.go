@@ -6,15 +6,17 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits, under the key "name", for a workflow run to listen. An event can have several keys,
-// with one part for each. Pass the first key as "usual" for all of them. Delivery is recorded under that key, so it happens only once.
+// EventPart returns the part for an event that waits, under the key "name", for a workflow run to listen. An event that waits under several
+// keys needs one part for each. Give them all the event's first key as "usual". Delivery is recorded under that shared key, so that the
+// event is delivered only once.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
 	return p
 }
 
-// Names returns the "name" and "usual" keys that were passed to EventPart. Unlike p.Key, they stay the same when p is forwarded to a run.
+// Names returns the key under which an event first waited (name), and the key under which its delivery is recorded (usual). Unlike p.Key,
+// they do not change when p is forwarded to a run.
 func (p *Part) Names() (name, usual Key) {
 	all := slices.Collect(p.Keys.All())
 	if len(all) == 0 {
@@ -23,8 +25,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the key and ID under which the journal records that event p has reached a run. It cannot use p.ID, which is also
-// recorded when the event expires undelivered. If the sender then sent the event again, we would drop it as already delivered.
+// delivery returns the key and ID under which the journal records that event p has reached a run. The ID differs from p.ID, because p.ID is
+// marked as consumed even if the event merely expires. An expired event that is sent again must not look delivered.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
@@ -56,7 +58,8 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 	return nil
 }
 
-// Overdue returns the key under which expired events of key k are kept, in case a failed run is redriven. Only such runs listen to it.
+// Overdue returns the key to which events move when they expire under k. Only runs that failed and were redriven listen on that key, to get
+// the events that they missed.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
 // AsOverdue returns a copy of p that keeps an expired event until the given time, in case a dead-lettered run is redriven. The part must

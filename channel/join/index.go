@@ -127,7 +127,7 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 	if c := x.leases[p.Key]; c != nil {
 		leased = c.parts
 	}
-	// Count the key's parts, except those that are being processed (leased) and will soon be gone. They come first in the list.
+	// Count the key's parts. Skip the leased ones at the front of the list, which are being processed and will soon be gone.
 	parts, slotTaken := -len(leased), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
@@ -233,7 +233,7 @@ type leasedPart struct {
 	record   *backend.Record // if nil, the record is read from the journal
 }
 
-// snapshot returns a waiting key's parts as a Claim, without leasing the key.
+// snapshot lists a key's parts for reading. Although the result is a Claim, it grants no exclusive right, and the key keeps waiting.
 func (x *index) snapshot(k Key) *Claim {
 	c := &Claim{Key: k, Reason: x.reason(k)}
 	for h, n := range x.partsOf(k) {
@@ -272,8 +272,8 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the given parts from key k, and remembers them as consumed. The key's other parts keep waiting. Pass seen=false after writing
-// the "consumed" marker for these parts, and seen=true after reading that marker from the journal.
+// end removes the given parts from key k, and remembers them as consumed. The key's other parts keep waiting. "seen" says whether we have
+// read the journal record that marks them as consumed, as opposed to having only written it.
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}

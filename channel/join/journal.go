@@ -93,8 +93,8 @@ func (j *Journal) Close() {
 	j.x.share.leave()
 }
 
-// Due returns a channel that is signalled when a key becomes ready before its deadline. There is no signal for a key that Add
-// completes, because Add returns its Claim directly.
+// Due returns a channel that is signalled when a key becomes ready before its deadline. If Add completes a key, there is no signal, because
+// Add's caller processes that key itself.
 func (j *Journal) Due() <-chan struct{} { return j.due }
 
 // wakeIfDue signals Due if k is ready now. j.mu must be held.
@@ -152,8 +152,8 @@ func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	return j.x.used > parts, true
 }
 
-// Behind reports whether the caller should call CatchUp to read the journal's newest records. It should after our own appends. It also
-// should before a due key is processed, because another process may have handled that key already.
+// Behind reports whether it is time to call CatchUp. That is so if we have appended records and not yet read them back. It is also so if a
+// key is due, because the newest records may show that another process has already handled it.
 func (j *Journal) Behind() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -161,8 +161,8 @@ func (j *Journal) Behind() bool {
 	return j.unread.records > 0 || j.moved || j.x.isDue(time.Now())
 }
 
-// Add adds part p, whose record is r. If p ends the wait, r is not stored, and the caller gets a Claim to process all the parts. A result
-// of (nil, nil) means that r is safely stored, or that p is a duplicate of a part already consumed.
+// Add stores part p, whose record is r, and normally returns a nil Claim. It ignores a duplicate of a part that was already consumed. If p
+// is the last missing part, or the join is full, r is not stored. The caller then gets a Claim, and must process the parts in it.
 func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, error) {
 	j.mu.Lock()
 	c, ended := j.add(p, r)
@@ -170,7 +170,7 @@ func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, 
 	if c != nil || ended {
 		return c, nil
 	}
-	// Store r even if the part is already in the index, because the earlier append may still fail.
+	// Store r even if it duplicates a waiting part. The first copy may still be on its way to the log, and that write may fail.
 	return nil, j.store(ctx, r)
 }
 
@@ -194,7 +194,8 @@ func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 	return nil
 }
 
-// add inserts a part into the index. It returns a Claim if the part's key is now ready, or the join is full. j.mu must be held.
+// add inserts a part into the index. It returns a Claim if the caller must process the part now, because its key is ready or the join is
+// full. "ended" means that the part was already consumed. j.mu must be held.
 func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	switch ended, full := j.insert(p, r); {
 	case ended:
@@ -235,8 +236,8 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	return err
 }
 
-// Next leases a key whose wait was complete or had timed out at the time "by". It returns nil if there is none. The caller must have called
-// CatchUp since that time, so that the index is up to date.
+// Next picks a key that was complete or had timed out at the given time, and gives the caller the exclusive right to process it. It returns
+// nil if there is none. The caller must have called CatchUp since that time, so that the index is up to date.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()

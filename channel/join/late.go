@@ -26,7 +26,8 @@ func AcceptedPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: acceptedID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[0]}
 }
 
-// AnswerPart returns the part for the late answer with the given id. The part waits for its event for the given duration.
+// AnswerPart returns the part for an answer that a step posted to its callback URL. It may arrive before the step's input event is stored,
+// and then waits for that event for the given duration.
 func AnswerPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: answerID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[1]}
 }
@@ -73,15 +74,16 @@ func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c 
 	return nil, true, j.store(ctx, r)
 }
 
-// Closed reports whether the wait of a single-use key has recently ended.
+// Closed reports whether k's wait has recently ended for good. This applies only to keys that are never reused, such as those of a Parallel
+// or a callback.
 func (j *Journal) Closed(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.x.hasEnded(k, closed)
 }
 
-// Postpone releases a timed-out lease and extends the key's deadline. The extension is not persisted, so the next process to open
-// the journal sees the key as overdue.
+// Postpone gives back a key that was claimed because it timed out, and lets it wait until the given time. The new deadline is not stored,
+// so the next process to open the journal sees the key as overdue.
 func (j *Journal) Postpone(c *Claim, until time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -93,8 +93,8 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		// A dead-lettered run may need e after a redrive, so e is kept longer if the workflow has such runs. Check now, as well as when e
-		// expires. The later check alone would miss a run that has just been redriven but is not listening yet.
+		// If e expires while the workflow has dead letters, e is kept in case a redriven run needs it. Look for dead letters now too, and
+		// remember the result. By the time e expires, the run may have left the dead letters but not be listening yet.
 		t.deadRunsSeen(s, j)
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// If a callback link gets several answers, the first in the inbox log wins. The leader stores a verdict that names the winner, and only
-// then acks the answer. So answerlinks.go can always find the winner, either in the inbox or in the verdict.
+// If a callback URL gets several answers, the first in the inbox log wins. The leader writes the winner's ID to the payload store (a
+// linkVerdict) before it acks that answer. So any process can always find the winner, either in the inbox or in the store.
 
 // errNotYet means that an answer must be retried later: another answer is being processed, or the wait is just ending.
 var errNotYet = errors.New("the link is being decided")
@@ -103,7 +103,7 @@ func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	}
 	if v.State == LinkOpen {
 		if !j.Closed(key) {
-			// The wait is not closed yet: another task has just begun to end it, or has just abandoned doing so.
+			// The journal shows neither an answer nor that the wait has ended. We raced with a task that tried to end it, so retry later.
 			return v, errNotYet
 		}
 		v.State = LinkOver

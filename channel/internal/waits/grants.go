@@ -22,7 +22,8 @@ import (
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
 	wakesAtOnce = 8
-	// The previous leader may already have sent some waiting events. So for its first doubtFor, a new leader flags them as redelivered.
+	// doubtFor is how long after taking over a new leader flags its predecessor's waiting events as redelivered. The predecessor may
+	// already have sent some of them.
 	doubtFor = 10 * time.Second
 )
 

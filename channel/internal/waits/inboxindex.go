@@ -12,14 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// This file finds the first answer to a callback link while the join's leader is down or lagging. That takes a search of the inbox log, so
-// all requests in a process share one index of it. One scan per request would starve the leader and time out, and the retries would make
-// the inbox even longer.
+// A request to a callback URL must learn whether its answer came first. If the join's leader is down or lagging, only the inbox log can
+// tell. This file indexes that log once for all requests in the process. If each request scanned the log, the scans would starve the leader
+// and time out, and the senders' retries would make the log even longer.
 
 const (
 	// inboxIndexIdle is how long an unused index is kept.
 	inboxIndexIdle = time.Minute
-	// To bound its memory, an index is rebuilt once it has read twice as many records as in its first scan, plus inboxIndexSlack.
+	// An index never forgets an answer, so it is rebuilt now and then to free memory. If its first scan read n records, it is rebuilt after
+	// 2*n + inboxIndexSlack records.
 	inboxIndexSlack = 10_000
 )
 

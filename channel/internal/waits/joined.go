@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// The task that holds the lease on a wait builds the joined event, and then processes it at the step that owns the join:
+// When a wait ends, one task combines the collected events (parts) into one event, and processes that at the step that owns the join:
 //
 //	wait ---> the parts are read --+-- Parallel: the first branch's answer --+--> outcome --> mark --> settled
 //	                               +-- Trigger: the event for its step ------+
@@ -41,13 +41,13 @@ type lease struct {
 	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the event whose arrival completed the wait, or nil if the wait ended in another way, such as a timeout. The payloads are
-	// those of all events in the wait.
-	last     *pendingPart
+	// last is the event whose arrival completed the wait. It is nil if the wait ended in another way, such as a timeout.
+	last *pendingPart
+	// payloads holds the payloads of all events in the wait.
 	payloads []event.Payload
 	late     bool // the wait is for a late answer
-	// woken is the workflow run's state after it received the answers and events that woke it. It is set only if the run and all of those
-	// inputs are stored, so that recovery from a crash would reach the same state.
+	// woken is the workflow run after it received the answers and events that woke it. It is nil if a crash would lose this state, which is
+	// the case if the run resumed without having been stored.
 	woken *event.Event
 	// signals holds the answers and events that woke the workflow run, and the stored run itself.
 	signals []join.Piece
@@ -70,7 +70,8 @@ func (c *lease) Since() (due, led time.Time) {
 	return due, c.term.Opened()
 }
 
-// CheckLease returns Undecided if the task may go on ending its wait. If this process no longer leads the join, the task must give up.
+// CheckLease checks that this process still leads the join that granted l. If so, it returns the zero Outcome. Otherwise it returns an
+// Outcome that makes the task give up the lease.
 func CheckLease(l engine.Lease) engine.Outcome {
 	switch c, is := l.(*lease); {
 	case !is || c.term.holds():
@@ -176,8 +177,8 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// checkKey turns o into a failure if the event was signed with an unknown key, because its routing data cannot be trusted. The wait's
-// result (the callback's answer or the joined event) is saved with the dead letter, so that a redrive can forward it.
+// checkKey turns o into a failure if o's event was signed with an unknown key, because we cannot trust where it says to go next. The dead
+// letter includes the joined event or the callback's answer, so that a redrive can forward it.
 func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	e := o.Position.Event
 	if e == nil || flow.ContextIn(e).Unverified == nil || o.Verdict == engine.Dropped || o.Verdict == engine.Cancelled {
@@ -198,7 +199,8 @@ func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			// Skip the answer that came by callback. The waiting event is already reported, and reporting both would fork the run's trace.
+			// This is a callback's answer, and the Observer already knows of the event that waited for it. Reporting both would make one
+			// run look like two branches.
 			continue
 		}
 		if part := w.Pieces[i].Event; part != nil {
@@ -261,13 +263,13 @@ func (c *lease) note(w *join.Whole) {
 	}
 }
 
-// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy of the data. A callback's answer
-// is different: it is forwarded without a copy. So after a callback, the payloads stay if any stored record may still refer to them.
+// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy of the data.
 func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {
 		return // keep the payloads: storing one part failed, so its record may be redelivered and need its payload
 	}
+	// A callback's answer is forwarded without copying its data. So keep the payloads if a stored record may still refer to them.
 	mayBeStored := t.Input().Record.Redelivered || c.due && c.Reason == join.Complete
 	if c.late && (mayBeStored || ending == flow.DeadLettered || ending == flow.Kept || ending == flow.SetAside) {
 		return

@@ -26,8 +26,8 @@ import (
 //	       +-- other parts are missing --> stored in the journal --> the task ends
 //	       '-- it is the last part ------> the task goes on with the joined event: see joined.go
 //
-// The part that completes a join is not written to the journal. To survive a crash, its record stays unacked until the result of processing
-// the joined event is durable.
+// The last part of a join is used straight from memory, and is not written to the journal. The record that it came from stays unacked until
+// the joined event's result is stored, so the backend redelivers it after a crash.
 
 // RemovedBranch is the name of a part whose step is no longer known.
 const RemovedBranch = "(removed)"
@@ -94,19 +94,20 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 // join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	// The event has already passed the branch's filter step, which attaches a join.Ticket if there is a join. So there was no join then.
+	// The event is past the branch's filter step, which would have given it a join.Ticket if there had been a join. Events that an operator
+	// replays are exempt.
 	case !s.Part.Filter:
 		return t.Chain().Replay == ""
 	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // a missing entryHeader does not prove that such an event predates the join
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	// A redriven event may have had a join.Ticket and lost it, which happens if the signing key is unavailable.
+	// A redriven event goes to the join. It may have had a join.Ticket, and lost it because the signing key was unavailable.
 	case t.Input().SideLog:
 		return !t.Input().IsRedriven()
 	}
-	// Sidestep adds entryHeader whenever the Parallel has a join, and this record lacks it. So the record predates the join, unless another
-	// program wrote it.
+	// This record has no entryHeader, which Sidestep adds whenever the Parallel has a join. So if Sidestep wrote the record, there was no
+	// join at the time. If another program wrote it, the missing header proves nothing.
 	_, ours := flow.StoredRun(&t.Input().Record.Record)
 	return ours
 }
@@ -131,13 +132,14 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	}}}
 }
 
-// isJoined reports whether e is the output of the join at step s. Any sender can forge the type and source, so the signed Context.Joined
-// must match too. Retried and redriven events are exempt: they may come from an older release (stored format 3) that lacked the field.
+// isJoined reports whether e is the output of the join at step s. Any sender can forge the type and source, so it also checks the signed
+// field Context.Joined.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
 	}
 	in := t.Input()
+	// Accept a retried or redriven event without the field, because an older release (stored format 3) may have joined it.
 	return flow.ContextOf(e).Joined == e.ID ||
 		e == in.Event && (in.Progress != nil && in.Progress.Tried.Attempts > 0 || in.IsRedriven() && t.Chain().Replay == "")
 }
@@ -158,8 +160,8 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 // Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.
 type Branches struct{ Links *Links }
 
-// Answered submits the answer of step s to a join if s is the end of a joined branch, and otherwise returns Undecided. The answer
-// may be nil.
+// Answered is called when step s has answered; the answer may be nil. If that ends a branch of a Parallel with a join, the Outcome sends
+// the result to the join. Otherwise the Outcome is zero, and delivery continues as usual.
 func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
 	ticket, has := ticketAt(s, entered)
 	how := join.Arrived
@@ -199,8 +201,9 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch returns the branch of a joined Parallel that e was in when it failed at step s, or nil. If s is in a nested flow, it
-// searches outwards through the calling steps. It also returns the part that reports the failure, or nil if the join was already told.
+// failedBranch finds the join that must learn that e failed at step s. It returns the enclosing branch of a Parallel with a join, or nil.
+// That branch may be in an outer flow that called the flow of s. The second result is the failure report for the join, or nil if one was
+// sent before.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -227,21 +230,22 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 // then continue.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	// Look in removed flows too, so that their join learns that the branch failed. But after ErrCannotReturn the join should keep waiting:
-	// the nested flow did produce an answer, and a redrive can still deliver it.
+	// Look in removed flows too, so that their join learns that the branch failed. ErrCannotReturn is no such failure: the nested flow
+	// produced an answer, but could not hand it back. A redrive can still do so, so that join should keep waiting.
 	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) {
 		s, _ = v.Held().StepOf(to)
 	}
 	return s
 }
 
-// inboxRecord is the engine.Detour that sends a record from a join's inbox to the join. Its value is the UID of the join's step.
+// inboxRecord tells the engine that a task's record came from a join's inbox, and must be added to the join instead of being delivered. Its
+// value is the UID of the join's step. It implements engine.Detour.
 type inboxRecord string
 
 func (r inboxRecord) Host() string { return string(r) }
 
-// handIn adds the task's event to its join. If that fails, the task waits in memory to retry. It cannot use the usual retry side log,
-// because a record there does not say that the event is meant for the join.
+// handIn adds the task's event to its join. If that fails, the task stays in memory and retries. Storing the event in the usual retry log
+// would lose the fact that it was on its way to the join.
 func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	co := t.co
 	host := t.View().Step(p.host)
@@ -291,7 +295,8 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	return engine.RefusedAt(s.Channel.URL, 0, err)
 }
 
-// storePart stores p for its join. But if p completes the wait, storePart skips the write and returns a lease on the wait.
+// storePart stores p for its join, and returns nil. If p is the last missing part, it is not stored. The task then gets a lease, the
+// exclusive right to process all the parts.
 func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	co := t.co
 	if p.inInbox && p.IsAnswer() && co.Claims != nil {
@@ -307,7 +312,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		// This part completes a wait, but a task can end only one wait at a time. Store the part in the inbox, so that a new task gets it.
+		// p completes its wait, but this task is already ending a wait, and can handle only one. Send p to the inbox, so that a new task
+		// gets it.
 		if c != nil && t.lease() != nil {
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
@@ -319,8 +325,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // the Trigger changed after the key was computed, so ask followEdits to move the part
 		}
-		// The write is enough if this process is still the join's leader. A new leader may have missed the write, and must get the part
-		// through the inbox.
+		// If this process lost the leadership meanwhile, the new leader may have read the journal before our write. In that case go on
+		// below, so that it gets the part through the inbox.
 		if err != nil || j.holds() {
 			return nil, err
 		}
@@ -331,11 +337,11 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the task may write p straight to the journal, bypassing the inbox. A workflow run that resumed and now waits again
-// must bypass it. The run's new state has to be in the journal before its old state is removed, or a crash could leave two diverging copies
-// of the run.
+// mayAdd reports whether the task may write p straight to the journal, instead of sending it through the inbox.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
+		// A workflow run that was woken and now waits again must write directly. Its new state has to be in the journal before the old
+		// state is removed, or a crash could leave two diverging copies of the run.
 		return p.Role == join.RunRole && c.Key == p.Key
 	}
 	return !p.goesOn && !p.stored && host.Channel.Namespace == t.Input().Namespace

@@ -15,8 +15,10 @@ import (
 // entryHeader uniquely identifies each event that enters a Parallel with a join. All branches derive their join key from it.
 const entryHeader = "sidestep-entry"
 
-// AddEntry adds the header from which a Parallel's branches derive their join key. The caller must set r.Dedup first. Duplicates of an
-// event must get the same key: a step calls back only for the first copy, so a separate join for a duplicate would never complete.
+// AddEntry adds the header from which a Parallel's branches derive their join key. The caller must set r.Dedup first.
+//
+// Duplicates of an event must share one join. A step that answers by callback answers only the first copy, so a second join would never
+// complete.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
@@ -45,8 +47,8 @@ func triggerKey(spec *join.Spec, value, replay string) join.Key {
 	return join.KeyOf(append([]string{value, replay, spec.By}, spec.Types...)...)
 }
 
-// partName returns the source and id by which a Trigger's join detects duplicates of e. A step may give its answer a new id on every
-// attempt, so an answer is identified by its run instead.
+// partName returns the source and id by which a Trigger's join detects duplicates of e. If e is the answer of an earlier step, a retry of
+// that step may produce it again with a new id. Such an event is therefore identified by its run, which stays the same.
 func partName(e *event.Event) (source, id string) {
 	if run := flow.RunOf(e); run.Source != e.Source || run.ID != e.ID {
 		return run.Source, run.Scope

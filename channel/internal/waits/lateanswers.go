@@ -114,7 +114,8 @@ func withoutLink(e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// Promised handles a step's 202 response: it turns the task's event into a part that waits for the late answer.
+// Promised handles a 202 response, with which a step promises to post its answer later. The Outcome stores the task's event in the journal,
+// to wait for that answer.
 func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	t, s := l.task, l.step
 	within, err := l.links.ReadTerms(s, s.AnswersWithin, res, &l.Wait)
@@ -187,7 +188,7 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		// The sender may have forged an approval decision on the input event. Drop that attribute, so that the answer does not inherit it.
 		e = e.Drop(ChoiceAttribute)
 	}
-	// The current link cannot be used again. Increment the run's Round, so that a redrive of e gets a new link and idempotency key.
+	// The callback URL is used up. If e is later redriven, it needs a new URL and idempotency key, which NextRound ensures.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)
 	if s.Channel.Trigger != nil && o.Answer != nil && (posted.Outcome == join.Missing || posted.Event.Type == ChoiceType) {
 		run := flow.ContextOf(e)
@@ -197,7 +198,7 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 	return o.At(s, engine.Position{Event: e, Steps: flow.Steps(late.Steps), Travel: flow.Stored})
 }
 
-// lateOutcome converts the two parts of a finished wait into the step's answer to e, or into a failure.
+// lateOutcome returns the result of a step that promised to answer e by callback: its answer, or a failure such as a timeout.
 func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) engine.Outcome {
 	accepted, posted := &w.Pieces[0], &w.Pieces[1]
 	switch {

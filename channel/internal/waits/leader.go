@@ -25,8 +25,7 @@ import (
 //	another process --> <log>//<uid>/join-ordered --> a task of the leader --.
 //	a task of the leader ----------------------------------------------------+--> <log>//<uid>/join-parts-ordered
 //
-// The engine finds and consumes the inbox like any other side log, whether or not the step still has a join. So existing waits still end
-// after an edit removes the join. See joining.go for what the tasks do.
+// The engine keeps consuming a step's inbox log even after an edit removes the step's join, so existing waits still end.
 const (
 	// joinTick is how often the leader checks its leadership and the deadlines.
 	joinTick = 250 * time.Millisecond
@@ -76,8 +75,8 @@ func (j *term) horizon(now time.Time) time.Time {
 	return now
 }
 
-// holds reports whether this process still leads the join. After a late heartbeat the backend may give leadership back, but holds stays
-// false, to force a new subscription. Tasks may have abandoned records in the meantime, and only resubscribing gets those redelivered.
+// holds reports whether this process has led the join without interruption. Once false, it stays false, even if the backend gives the
+// leadership back. Tasks may have abandoned records during the gap, and the process must resubscribe to get those redelivered.
 func (j *term) holds() bool {
 	if term, _ := j.leader.Term(); term != j.number {
 		j.lapsed.Store(true)
@@ -212,8 +211,8 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
 			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// Running tasks wait until the records in j.unsorted are processed. So add this record only once it has a task slot. Otherwise
-			// the waiting tasks could fill all slots, and deadlock.
+			// A task that wakes a run first waits for the records in j.unsorted. Add this record only once its own task has a slot.
+			// Otherwise all slots could be taken by tasks that wait for it, and it could never start.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}

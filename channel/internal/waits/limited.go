@@ -14,15 +14,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// To enforce a per-key limit, one process must see all calls and waiting events. So only the leader of the step's journal calls the step:
+// A per-key limit can be enforced only by a process that sees all calls. So a step with such a limit is called by just one process, the
+// leader of the step's inbox log:
 //
 //	event --+-- another process leads --> the inbox --> a task of the leader, which asks again
 //	        +-- it gets a permit -------> the call
 //	        '-- else -------------------> the journal, and its queue --> grants.go
 //
-// A throttled event's record is like that of an event that waits for a retry, with join.Part headers added for the journal.
+// A throttled event is stored with its retry state, plus the join.Part headers that the journal needs.
 
-// WaitingWriter encodes a task's event with its attempts so far: see the engine's TaskWriter.
+// WaitingWriter builds the record in which a task's event waits. The record includes the number of delivery attempts so far.
 type WaitingWriter interface {
 	WaitingRecord(*flow.Step, ...backend.Header) (backend.Record, error)
 }

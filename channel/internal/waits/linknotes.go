@@ -22,12 +22,13 @@ import (
 //	      |------------+----------------+-------------------------|   wait note: the wait's step, deadline and choices
 //	                                    |-------------------------|   verdict: which answer counts
 //
-// If neither note exists, the link is closed. But older releases issued links without a wait note: always in stored format 3, and during
-// store outages in format 4. Their links therefore count as open until a note closes them. Old links have lower-case keys. New links have
-// upper-case keys, which older releases can also parse.
+// If nothing is stored for a link, it is closed. The exception is a link from an older release, which counts as open. Those releases issued
+// links without storing anything: always in stored format 3, and during store outages in format 4.
+//
+// The key in the URL tells them apart. Old keys are lower case. New keys are upper case, which older releases can also parse.
 
-// needsWaitNote reports whether a callback link is in the current format, which has an upper-case key. Such a link is valid only while its
-// LinkWait is stored.
+// needsWaitNote reports whether a callback URL is valid only while its LinkWait is stored. That holds for all URLs except those from older
+// releases, whose keys are lower case.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
 // LinkWait records where and until when an event waits for a late answer. It is kept in the payload store, as the link's "wait note".
@@ -70,8 +71,8 @@ func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
-	// On Kubernetes, a deleted flow leaves a placeholder step with the same UID, just to keep its events. Skip that placeholder, which is
-	// recognized by being paused and having a different log.
+	// Look up the step by UID, but ignore a paused step with a different log. That is only a placeholder, which keeps the events of a flow
+	// that was deleted on Kubernetes.
 	if s := v.Step(n.UID); s != nil && (s.Channel.LogName() == n.Log || !s.Paused) {
 		return s
 	}
@@ -169,25 +170,26 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a callback link for good, and stores v as the reason. The argument "late" holds the link's details from the waiting event's
-// Context. Its fields may be empty.
+// end closes a callback URL permanently, and stores v as the reason. Pass the waiting event's Context.Late, or the zero value if there is
+// no such event.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
 	n.HostAt(host) // record the step, so that requests can find the verdict even if the subscription named in the link is gone
-	// Prefer the flow version that the event carries. If the event is redelivered after an edit, it then still goes to the same step.
+	// The flow may have been edited during the wait. Store the event's own list of steps rather than the current one, so that a redelivered
+	// copy still goes to the same step.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver closes a callback link, by storing n with a deadline in the past. Pass the key as it is written in the URL: lower case marks a
-// link from an older release. Such a link counts as open when nothing is stored for it, so n is then kept longer.
+// putOver closes a callback URL, by storing n with a deadline in the past. "written" is the key as it appears in the URL, or "".
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
 	}
+	// A URL from an older release would count as open again once n expires, so keep n for the longest possible wait.
 	return links.PutWait(ctx, key, n, join.MaxWithin)
 }
 
@@ -223,8 +225,8 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		// The step never responded with 202, so nothing has waited on this link. Delete its state instead of closing it for good, so that a
-		// retry of the call can use the same link.
+		// The step never responded with 202, so the link was never used. Just delete its state. Marking it as closed would keep a retry of
+		// the call from using the same link.
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver {
 			_ = links.deleteWait(ctx, key)
 			continue

@@ -31,7 +31,7 @@ const (
 	ChoiceAttribute = notation.ChoiceAttribute
 	// PlainAnswerType is the type of an answer that was posted without a CloudEvent.
 	PlainAnswerType = "dev.sidestep.answer"
-	// ChoiceType is the internal event type of an answer that consists only of a choice.
+	// ChoiceType is the internal event type of an answer that only picks one of the options that the step offered, such as "approve".
 	ChoiceType = "dev.sidestep.choice"
 
 	// RunLinksAttribute is the attribute in which a stored run lists the join.Keys of its outstanding answers.
@@ -99,7 +99,7 @@ func (u LinkURL) Attach(req *egress.Request) {
 	req.Event, req.Fields = req.Event.With(event.Attribute{Name: LinkAttribute, Value: u.Text}), LinkTermHeaders
 }
 
-// Detach removes the link from an answer or an error.
+// Detach removes the callback URL from a step's reply event and error text, in case the step echoed it.
 func (u LinkURL) Detach(res egress.Result) egress.Result {
 	if res.Reply != nil {
 		res.Reply = res.Reply.Drop(LinkAttribute)
@@ -151,8 +151,8 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
-	// An earlier attempt may already have picked the step whose journal stores this wait. Keep using that journal even if the flow was
-	// edited since, because the answer or a copy of the event may be there already.
+	// An earlier attempt at this call may have recorded at which step the event waits. Keep that step even if the flow was edited since,
+	// because the answer or a copy of the event may already be in its journal.
 	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
 		l.Wait = *earlier
 	}

@@ -17,8 +17,8 @@ import (
 //
 //	run in the leader's index? --no--> journal intact since the wait began? --no--> run in any log? --no--> lost
 //
-// We do not store that a run is lost, so its URL works again if the backend is restored. When in doubt we accept the answer, because its
-// sender might not try again.
+// The result "lost" is not stored, so the run's callback URL works again if the backend's data is restored. If we cannot tell whether the
+// run exists, we normally accept the posted answer, because its sender might not try again.
 const (
 	// promiseGrace is the time allowed for storing a run in the journal after its step returns 202. Until then, it never counts as lost.
 	promiseGrace  = 2 * time.Second
@@ -31,7 +31,8 @@ const (
 	journalAgeIdle = 10 * time.Minute
 )
 
-// journalAge records since when a step's journal has lost no data. A run that began to wait after that time cannot have been lost.
+// journalAge records how far back a step's journal is known to be complete (intactSince). A run that began to wait after that time cannot
+// have been lost, so there is no need to search for it.
 type journalAge struct {
 	idle      *time.Timer
 	searching chan struct{} // one search at a time
@@ -95,7 +96,8 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 		found, err = co.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
 	case <-limited.Done():
 	}
-	// The run was not found, but it may simply have finished after another answer. It is lost only if its link is still open.
+	// A missing run is not always lost: another answer may have let it finish during our search. That would have closed the link, so check
+	// the link again.
 	if err == nil && !found {
 		if now, err := co.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err
@@ -117,7 +119,7 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	return nil
 }
 
-// refresh updates intactSince from the journal's first record, at most once per journalAgeTTL.
+// refresh reads the journal's oldest record to learn how far back the journal is complete. The result is cached for journalAgeTTL.
 func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string) error {
 	a.mu.Lock()
 	fresh := time.Since(a.read) < journalAgeTTL
@@ -142,7 +144,7 @@ func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string)
 	return nil
 }
 
-// extend records that the journal is intact back to the given time. The caller must hold a.mu.
+// extend records that the journal has lost no data since the given time. The caller must hold a.mu.
 func (a *journalAge) extend(to time.Time) {
 	if a.intactSince.IsZero() || to.Before(a.intactSince) {
 		a.intactSince = to

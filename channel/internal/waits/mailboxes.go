@@ -37,17 +37,18 @@ type Recipient interface {
 	Release()
 }
 
-// WakesAttribute counts how often a stored run has been woken. Duplicates of a run have the same count, and only one of them is kept.
+// WakesAttribute counts how often a stored run has been woken. If a run is stored twice with the same count, the journal treats the second
+// copy as a duplicate.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns a Detour that tells the engine to store a workflow run until an answer or event arrives for it. The part p describes
-// the wait. If something has already arrived, the run continues at once. It is then stored only if mustStore is set.
+// ToMailbox tells the engine to store a workflow run until an answer or event arrives for it. p describes the wait. If one has already
+// arrived, the run normally continues at once without being stored. Set mustStore to store it even then.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox takes the lease of a workflow run that was just woken. It returns the key under which the run waited, and the woken run. The
-// run is nil unless it and everything that woke it are stored, since only then would a crash restore the same state.
+// FromMailbox returns the workflow run that was woken under lease l, and the key under which it waited. The run is nil if it resumed
+// without having been stored, because a crash would then lose its state.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -82,7 +83,8 @@ func WakesOf(e *event.Event) int {
 	return n
 }
 
-// endWorkflowWait handles a wait that has ended at workflow s. A waiting run is woken. Waiting events go to the runs that listen for them.
+// endWorkflowWait handles a key that has become due in the journal of workflow s. If a run waits under the key, it is woken. If the key
+// holds Broker events instead, they are sent to the runs that listen for them.
 func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	if whole.First.Role == join.EventRole {
@@ -220,8 +222,8 @@ func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, er
 	return t.storePart(host, &signal)
 }
 
-// wakeUpName identifies the dummy answers that WakeUp sends. A real answer names the call or event that the run is waiting for. This name
-// matches nothing, so older releases simply ignore the dummy.
+// wakeUpName marks the dummy answers that WakeUp sends. Each answer carries the key of the call or event that it is for. No run waits for
+// this key, so even older releases ignore the dummy.
 var wakeUpName = join.KeyOf("", "wake up")
 
 // WakeUp wakes the run of workflow s that waits under the key "mailbox", for example to migrate it. It sends the run a dummy event with the

@@ -40,7 +40,8 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// Keep an event only if its listen filter correlates it with a specific run. Other events have a deadline that expires at once.
+		// Keep only events that are meant for a specific run, that is, whose listen filter has a correlation. We recognize them by their
+		// deadline: they were allowed to wait for EarlyEvent, whereas other events expire at once.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
 		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // add signalTTL, as the run may have failed after the event came
 		switch {

@@ -48,7 +48,8 @@ func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
 	return t.co.assemble(s, recs), nil
 }
 
-// readAttributes is like readWhole, but leaves the parts' data in the journal until the joined event is stored.
+// readAttributes reads a wait's parts one at a time, and keeps only their attributes in memory. Their data is read from the journal again
+// when the joined event is stored.
 func (t joinTask) readAttributes(s *flow.Step, parts int, largest int64) (*join.Whole, error) {
 	if err := t.chargeParts(partCopies * largest); err != nil {
 		return nil, err

@@ -36,8 +36,8 @@ type JoinStatus struct {
 // openWait is how long Refresh waits for a journal to be opened.
 const openWait = 5 * time.Second
 
-// Refresh updates the status with parts that were added to the journal from elsewhere: by a previous process, a move to another
-// backend, or the restoring of a deleted flow. While the backend is unavailable, the status does not change.
+// Refresh brings the status up to date by asking the backend. The journal may hold parts that this process has not seen, for example after
+// a deleted flow was restored. While the backend is unavailable, the counts are not updated.
 func (s *JoinStatus) Refresh(ctx context.Context) {
 	former, end := s.term, time.Now().Add(openWait)
 	switch {
@@ -117,8 +117,8 @@ func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) 
 		}
 		one.unread = !used && !s.StoppedHere()
 		one.Unknown = !one.Leads && (used || s.StoppedHere() || unlisted)
-		// List a workflow even if no run waits. The lists of all processes get merged, and processes other than the leader report Unknown.
-		// Without the leader's entry, the result would stay Unknown.
+		// List a workflow even if no run waits. The lists of all processes get merged, and only the leader knows that nothing waits. If it
+		// left the workflow out, the merged status would be Unknown.
 		if s.Join != nil || s.AnswersWithin > 0 || s.Workflow != nil || one.Keys > 0 {
 			all = append(all, one)
 		}
@@ -210,9 +210,10 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	return n, errors.Join(err, failed)
 }
 
-// releaseRun unblocks a waiting workflow run for an operator: each pending call gets an empty answer. If the run waits only for events, it
-// gets an empty event instead. A faked event is risky, because it may mean "cancel". So it is sent only if the operator selected this
-// specific run (byID).
+// releaseRun unblocks a waiting workflow run for an operator, by giving each pending call an empty answer.
+//
+// A run that waits only for events needs a fake event instead. That is risky, because the event may mean "cancel". So it is sent only if
+// the operator named this specific run (byID).
 func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
 	recs, err := s.term.PartHeaders(ctx, mailbox)
 	for _, r := range slices.Backward(recs) {

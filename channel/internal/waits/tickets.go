@@ -26,7 +26,8 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy returns e's Context, for when step s has accepted e and will answer later. If s is a branch of a join, it is added to Takers.
+// TakenBy is called when step s has accepted e and will answer later. It returns e's Context. If s is a branch of a joined Parallel, the
+// Context records the name of s, because an edit may replace s before the answer arrives.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
@@ -44,8 +45,8 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	return ""
 }
 
-// entersParallel reports whether the task is processing the original input record of the Parallel that contains s. A copy of that record
-// that was moved to a side log counts too.
+// entersParallel reports whether the task read its event from the input log of the Parallel that contains s. This includes an event that
+// was moved from there to a side log.
 func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
@@ -72,7 +73,8 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	return ticket
 }
 
-// spendTicket records in e and in answer (which may be nil) that the branch has reported its failure to the join, so that it does so once.
+// spendTicket marks e and the answer (which may be nil) to show that the join was told of this branch's failure. If either fails again, the
+// join is not told a second time.
 func spendTicket(branch *flow.Step, e, answer *event.Event) (_, _ *event.Event) {
 	ticket, _ := ticketAt(branch, e)
 	if ticket.Spent = true; answer != nil {

@@ -13,13 +13,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file handles answers that are still waiting when a Parallel's join is removed. They can never be completed, because new answers now
-// go straight to the reply destination. So they are forwarded one by one too, and the destination gets no mix of joined and single
+// This file handles an edit that removes a Parallel's join. New answers then go straight to the reply destination, so the answers that
+// already wait in the join would wait in vain. We forward them one by one too, so that the destination gets no mix of joined and single
 // answers.
 
-// unjoinedSearches is how often the leader looks for leftover answers after a join is removed. It looks repeatedly, because processes that
-// have not seen the removal yet may add more. The pauses double, from one second. Answers that come even later are forwarded at their
-// deadline.
+// unjoinedSearches is how many times the leader searches a removed join for waiting answers. Once is not enough, because processes that
+// have not seen the removal yet may add more. Answers that come after the last search are forwarded at their deadline.
 const unjoinedSearches = 8
 
 // isUnjoined reports whether s is a branch of a Parallel that runs without a join.
@@ -47,8 +46,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne forwards each answer in w as a separate event to the reply destination of s. A caller or outer flow may be waiting for the
-// Parallel's result. It gets none of these events, because the branches that are still running will answer it.
+// sendOneByOne forwards each answer in w as a separate event to the reply destination of s. Nothing is sent to a caller or outer flow that
+// waits for the Parallel's result. They get their answer from the branches that are still running.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {

@@ -7,6 +7,8 @@
 //	an event is delayed     ^
 //	a call ends ---------> sleeper.go: times to start, and cold starts <-- the pods of Knative Services (SetScales)
 //
-// Flows without a step that can sleep are not in the graph. Nothing is stored: each process learns from its own calls. At first
-// it assumes that steps take no time and that every branch is taken. Each wake-up has a goroutine, which Stop waits for.
+// The graph holds only flows in which some step can scale to zero. Each process learns durations and likely branches from its own calls,
+// and stores nothing. Until it has learned them, it assumes that steps take no time and that every branch is taken.
+//
+// Each wake-up runs in a goroutine, which Stop waits for.
 package waking

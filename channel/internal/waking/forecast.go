@@ -11,7 +11,8 @@ import (
 const (
 	// MinShare is a threshold: a step or revision is woken only if at least this fraction of events reaches it.
 	MinShare = 0.05
-	// A forecast visits at most maxNodes nodes in total, and maxInRow per flow or task list. This also bounds recursive flows.
+	// A forecast stops after maxNodes graph nodes, so it ends even if a flow calls itself. Within one flow or list of workflow tasks, it
+	// looks at most maxInRow nodes ahead.
 	maxNodes, maxInRow = 1024, 128
 	// memory is roughly how many recent events are used to estimate where an event goes after a node.
 	memory = 200
@@ -25,8 +26,8 @@ type habits struct {
 	settled time.Time // when a forecast from this node last left no server to be woken later
 }
 
-// For each step, we count how often the event continues to the next step at once (goesOn), and how often the answer is delayed or missing
-// (staysBehind).
+// The two outcomes that are counted for a step's calls. goesOn: the event continued to the next step at once. staysBehind: it did not,
+// because the answer was delayed or missing.
 const (
 	goesOn = iota
 	staysBehind
@@ -45,7 +46,8 @@ func (h *habits) chose(choice int) {
 	}
 }
 
-// odds estimates the probability of a choice. It starts at 1, and falls below MinShare if the first 20 events all choose otherwise.
+// odds estimates how likely an event is to take the given path out of a node. Adding 1 makes it optimistic: with no data the result is 1,
+// and it takes 20 events that go elsewhere to fall below MinShare.
 func (h *habits) odds(choice int) float64 { return (h.choices[choice] + 1) / (h.total + 1) }
 
 // arrival is when an event is expected at a node, and how likely it is to get there.
@@ -85,7 +87,8 @@ type expected struct {
 	in time.Duration
 }
 
-// from predicts an event's calls from n to the end of its flow, and then in the outer flows that called this flow.
+// from predicts which servers an event at node n will call, and when. It follows the event to the end of its flow, and on through any outer
+// flows that called this one.
 func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns flow.Returns) {
 	for at := (arrival{in, 1}); ; p = after {
 		if at, _ = f.walk(n, p, at); at.share < MinShare {
@@ -116,8 +119,8 @@ func (f *forecast) leave(n *node, at arrival) arrival {
 	case outer.joins:
 		calls := f.calls
 		f.calls = nil
-		// The fork ends only when its slowest branch does, so add the time by which that branch outlasts ours. Add nothing if we cannot
-		// predict our own branch's duration.
+		// A fork ends when its slowest branch does. If n's branch takes 2s and the slowest takes 5s, add 3s. Add nothing if the duration of
+		// n's branch is unpredictable.
 		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 {
 			all, _ := f.inside(outer, arrival{share: 1})
 			at = arrival{at.in + max(all.in-own.in, 0), at.share * all.share}
@@ -172,7 +175,7 @@ func (f *forecast) inOrder(first *node) (order []*node) {
 	return order
 }
 
-// pass predicts when an event leaves n.
+// pass predicts when an event leaves n. It also returns the fraction of events that stay at n for an unknown time.
 func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) {
 	// Look up the step in the current table, because the engine may have paused it since the graph was built.
 	if s := f.view.Step(n.step.UID); p == before && (n.queued || !n.joins && (s == nil || s.Paused || s.Full() != nil)) {
@@ -195,7 +198,8 @@ func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) 
 	return at, held
 }
 
-// inside predicts when the flows or task lists nested in n end.
+// inside predicts when the flows or task lists nested in n end. It also returns the fraction of events that stay in them for an unknown
+// time.
 func (f *forecast) inside(n *node, at arrival) (first arrival, held float64) {
 	last := at.in
 	for _, inner := range n.inner {

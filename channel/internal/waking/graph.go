@@ -145,7 +145,8 @@ func definitionOf(s *flow.Step) string {
 	return s.Workflow.Definition
 }
 
-// serverOf returns the target that gets the events of s: its subscriber, or a Knative Service that runs a copy of the subscriber.
+// serverOf returns the server to wake for s. That is normally its subscriber. But another Knative Service may run the step together with
+// others in one pod, and then gets the events instead (Scale.StandIn).
 func (b *builder) serverOf(s *flow.Step) *egress.Target {
 	if !s.Can(flow.RunInPod) {
 		return s.Subscriber
@@ -195,7 +196,7 @@ func (b *builder) link(n *node) {
 	}
 }
 
-// after returns the nodes to which the answer of s goes next, even if it gets there over HTTP so that an EventPolicy can be checked.
+// after returns the nodes to which the answer of s goes next.
 func (b *builder) after(s *flow.Step) (next []*node) {
 	switch {
 	case s.Part.Filter:

@@ -51,8 +51,8 @@ func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *
 	return v
 }
 
-// look wakes the servers that must start now, and sets the timer for the rest. It makes a new forecast each time, because steps may have
-// been paused.
+// look wakes the servers that must start now to be ready for the event. If others must start later, it sets a timer to look again. It makes
+// a new forecast each time, because steps may have been paused since.
 func (v *Visit) look() {
 	f, g := v.w.newForecast(), v.w.graph.Load()
 	if n := g.nodes[v.key]; n != nil {
@@ -109,7 +109,8 @@ func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (col
 	return coldStart
 }
 
-// Outlive keeps the scheduled wake-ups active after End. Use it when a run is stored to wait for a flow that it called.
+// Outlive keeps End from cancelling the Visit's wake-up timer. Use it when a run is stored to wait for an answer, because the run will
+// still need its later steps.
 func (v *Visit) Outlive() {
 	v.w.mu.Lock()
 	defer v.w.mu.Unlock()

@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	// tick is how long a prediction of the next steps is cached. Throttled calls are polled twice per tick.
+	// tick is the Waker's time resolution. For example, a forecast that leaves nothing to wake later is not repeated within a tick.
 	tick = 100 * time.Millisecond
 	// headStart delays the request that wakes a step, in case the event itself gets there first.
 	headStart = 25 * time.Millisecond
 	// wakeTimeout limits a wake-up request. It is long because a GET waits for the server to start.
 	wakeTimeout = 5 * time.Minute
-	// maxOutliving limits how many stored runs per namespace may still have wake-up timers running. See Visit.Outlive.
+	// maxOutliving limits the wake-up timers per namespace that keep running after their call has returned. See Visit.Outlive.
 	maxOutliving = 1024
 )
 
@@ -120,7 +120,8 @@ func (w *Waker) Knows(s *flow.Step, definition string) bool {
 	return n != nil && definitionOf(n.step) == definition
 }
 
-// TaskCalls tells the Waker that a workflow task is about to make a call, as Calls does for a step. The result may be nil.
+// TaskCalls tells the Waker that a workflow task is about to make a call. Set "again" for a retry. If the call is queued, *called must stay
+// 0 until it is sent. The result may be nil.
 func (w *Waker) TaskCalls(s *flow.Step, stage workflow.StageID, e *event.Event, again bool, called *atomic.Int64) *Visit {
 	return w.visit(key{s.UID, inWorkflow, stage}, e, again, called)
 }
@@ -134,8 +135,8 @@ func (w *Waker) Chose(s *flow.Step, stage workflow.StageID, choice int) {
 	}
 }
 
-// Delayed implements engine.Waker. Instead of setting a timer, it returns when the engine should call it again. A timer would be lost in a
-// restart, and would fire even for a cancelled run.
+// Delayed implements engine.Waker. It wakes the servers that a delayed event will soon need, and returns how long the engine should wait
+// before calling Delayed again. A timer of our own would be lost in a restart, and would fire even for a cancelled run.
 func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration {
 	g := w.graph.Load()
 	whole := g.nodes[key{uid: s.UID}]
@@ -227,9 +228,10 @@ func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
 }
 
 // giveWay cancels the request that wakes a server, because a real call is about to be made. Otherwise the autoscaler would count both
-// requests and start extra pods. There are two exceptions. With several revisions, the real call would wake only one. And a GET that is
-// already in flight is needed to measure the startup time. w.mu must be held.
+// requests and start extra pods. w.mu must be held.
 func (w *Waker) giveWay(s *sleeper) {
+	// Do not cancel if the server has several revisions, because the real call wakes only one. Nor if we cannot see its pods and the
+	// request is already in flight, because only the response tells us the startup time.
 	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
 		cancel()
 	}

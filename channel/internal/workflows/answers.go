@@ -39,7 +39,7 @@ func (w *activation) linkKey(e *workflow.Effect) join.Key {
 // identity is stable across restarts, crashes and redrives, so the called flow runs only once.
 func callerOf(log string, run flow.Run, key string) flow.Caller {
 	namespace, _, _ := strings.Cut(log, "/")
-	// The space prevents a clash with an HTTP caller's token, which never contains one.
+	// Callers over HTTP are identified by strings without a space, so this string cannot clash with theirs.
 	caller := callers.Of(namespace, run.Entry+" "+key)
 	caller.Named, caller.Workflow = true, true
 	return caller
@@ -91,8 +91,8 @@ func (c *call) makeWithLink(ctx context.Context) {
 // withoutLink masks the call's link, if any, in a response header value.
 func (c *call) withoutLink(value string) string { return string(c.link.Mask([]byte(value))) }
 
-// readPromise reports whether the server promised a late answer, and within what time. It also fills in the choices and text of
-// the given LinkWait.
+// readPromise reports whether the server responded with 202, promising to answer later, and within what time. The response may also list
+// the allowed answers, and a text for the link's web page. Both are copied to terms.
 func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promised bool) {
 	if !waits.IsPromise(&c.result) {
 		return 0, false
@@ -115,13 +115,16 @@ func (c *call) putOff(why error) {
 	c.result = egress.Result{Err: putOffError{why}, Busy: true}
 }
 
-// putOffError makes a postponed call match egress.ErrNoPlace, so that it is retried. Its message is that of the real cause.
+// putOffError wraps the reason why a call was postponed. It matches egress.ErrNoPlace ("server busy, nothing sent"), so that the call is
+// retried.
 type putOffError struct{ error }
 
 func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
-// awaitLater stops waiting in memory for a called flow. It stores a LinkWait, which tells that flow to send its answer to the run's
-// mailbox. No answer is lost in a race, because each side writes its own object (LinkWait or answer) before it looks for the other's.
+// awaitLater stops waiting in memory for a called flow. It stores a LinkWait, which tells that flow where the stored run will wait.
+//
+// The flow may be answering at this very moment. We store the LinkWait and then look for an answer, while the flow stores its answer and
+// then looks for a LinkWait. So at least one side finds the other.
 func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true

@@ -28,8 +28,8 @@ func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
-// intentNumber numbers the marker (intent) that is stored before an unrepeatable call is sent. Of the attempts that share a number, the
-// server acts on at most one. So all attempts normally use 0. They get different numbers only if the task's Retries allow repeats.
+// intentNumber returns the number of an attempt's intent, the marker that keeps an unrepeatable call from being executed twice. Normally
+// all attempts share intent 0, so the server acts on at most one. If the task's Retries allow repeats, each attempt has its own.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0

@@ -12,25 +12,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. Limiting the
-// recursion depth is not enough, because the runs double at each level. An event cannot carry the total number of runs either, because a
-// run knows neither its siblings nor where its events go.
+// This file stops a workflow from multiplying exponentially, as it would if each run started the same workflow twice. A limit on the
+// recursion depth is not enough, because the runs double at each level. Nor can events carry a total, because a run does not know its
+// siblings.
 //
-// So each process counts the events that recursive runs send, per workflow and incoming event. The runs at the lowest depth seen are the
-// originals, and deeper runs count as recursive. Recursion without fan-out is not counted, nor is a loop that starts other workflows.
+// So each process counts the events that recursive runs send, per workflow and incoming event. A run's depth is the length of the chain of
+// events that led to it. A run counts as recursive if we have seen a run of the same workflow at a lower depth.
 
 const (
 	// MaxBreadth stops a workflow that starts itself from multiplying without end. It is how many events the recursive runs may send in
 	// total, for one incoming event.
 	MaxBreadth = 10_000
-	// The first breadthRow recursive runs do not count towards MaxBreadth. That covers a workflow that starts itself only once per run.
+	// The first breadthRow recursive runs do not count towards MaxBreadth. A workflow that starts itself only once per run is thus never
+	// counted, because engine.MaxReplies stops it after that many runs.
 	breadthRow = 255
 
-	// Runs at alwaysCountedDepth or deeper are always treated as recursive. Normally we assume that the runs at the lowest depth seen are
-	// not. But a restart or an eviction erases what we have seen, and deep runs could then multiply again.
+	// A run at alwaysCountedDepth or deeper always counts as recursive. Otherwise, after a restart or eviction has erased the counts, deep
+	// runs would be taken for the original ones and could multiply again.
 	alwaysCountedDepth = 16
-	// breadthGeneration bounds the counter's memory to 2*breadthGeneration entries, one per runFamily. When it is full, the namespace with
-	// the most entries loses its older half.
+	// The counter tracks at most 2*breadthGeneration runFamily values. At that limit, it evicts the older half of the entries of the
+	// namespace that has the most.
 	breadthGeneration = 4096
 )
 
@@ -54,7 +55,8 @@ type breadthCount struct {
 
 var breadthSeed = maphash.MakeSeed()
 
-// mayStart is called for each event that a run sends. It returns false once the recursive runs in f have sent more than MaxBreadth.
+// mayStart is called for each event that a run sends. It counts the event if the workflow started that run itself, directly or indirectly.
+// It returns false once the family's count exceeds MaxBreadth.
 func (c *breadthCounter) mayStart(f runFamily, run string, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,8 +16,8 @@ const (
 	definitionsKept = 2 << 20
 )
 
-// cache is a size-limited cache. When it is full, it evicts all entries of the namespace that uses the most. An evicted value can still be
-// found through a weak pointer while someone uses it. So concurrent runs of a workflow always share one compiled Program.
+// cache is a size-limited cache. When it is full, it evicts all entries of the namespace that uses the most. It keeps weak pointers to
+// evicted values, and so still finds those that are in use. Without that, concurrent runs could each compile their own Program.
 type cache[K comparable, V any] struct {
 	maxBytes int
 

@@ -158,8 +158,8 @@ func (cl *CallLogs) trimOne(ctx context.Context, s *flow.Step) (err error) {
 	return nil
 }
 
-// isSettled reports whether a record was acked. It returns false if it cannot tell, as during a move to another backend. That is the safe
-// answer: at worst, some calls are repeated.
+// isSettled reports whether a run's input record was acked. It returns false if it cannot tell, as during a move to another backend. A
+// wrong "false" only makes a finished run repeat some calls, whereas a wrong "true" would discard an unfinished run.
 func (cl *CallLogs) isSettled(ctx context.Context, in engine.Input) (bool, error) {
 	own := in.Record.Position()
 	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, own.Previous()) {

@@ -72,8 +72,8 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
-			// The workflow was edited, and this call can no longer be retried. But an earlier attempt may have succeeded. Use a LimitError,
-			// so that no catch block assumes that the call failed and starts compensating.
+			// An edit of the workflow has made this retry impossible, but an earlier attempt may have succeeded. A catch block would assume
+			// that the call failed, and might start compensating. So use a LimitError, which workflows cannot catch.
 			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition {
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
@@ -203,7 +203,8 @@ func (w *activation) finishCall(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		// Replace the generic 502 with the status of the called flow's error. Do so only after nextAttempt, or a 503 would cause a retry.
+		// A called flow that fails shows up as a 502. Report the status of its own error instead. This must come after nextAttempt, which
+		// would retry a status such as 503.
 		res.Status = fault.Status
 	}
 	w.recordCall(c, h, time.Since(h.Start))
@@ -379,8 +380,8 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	// This may be a retry during a payload store outage. Make sure that the store works before publishing, or every retry would publish
-	// another copy of the event.
+	// This call was postponed before, perhaps because it published its event and then found the payload store down. So write to the store
+	// first this time. Otherwise each retry during the outage would publish another copy.
 	if !c.putOffSince.IsZero() && !c.noteWait(ctx) {
 		return
 	}

@@ -19,11 +19,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The run's tape (the inputs needed to replay it) is written to the call log before any effect starts or any result is returned:
+// Before a run makes a call or returns a result, it writes everything that it has received so far (its tape) to the call log:
 //
 //	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> end marker --> ack the record
 //
-// After a crash, recovery.go replays these inputs to restore the run.
+// After a crash, recovery.go restores the run by replaying the call log.
 
 // logged is the state that a running workflow needs to write its call log, from which it is replayed after a crash.
 type logged struct {
@@ -59,8 +59,8 @@ func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the ID under which the run logs its next calls. A resumed run normally finds the ID in its saved state (Bookmark). A
-// new or redriven run derives it from "record", which identifies the record that the run was read from.
+// activationOf returns the ID under which the run logs its next calls. A resumed run finds the ID in its saved state (Bookmark). A new or
+// redriven run gets a fresh ID, derived from the given name of its input record.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -89,8 +89,9 @@ func (w *activation) openChain() {
 	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, so that it does not count as a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	// Tag our log entries with a hash of the input record, so that awaitRival recognizes them if the record is redelivered. A run that was
-	// woken from a wait for answers or events (Lease is set) gets no tag.
+	// Write a hash of the input record into our log entries. If the record is redelivered, the next task sees that the entries came from an
+	// earlier delivery, and takes over without waiting. A run woken by an answer or event (in.Lease) always writes 0 instead, because a
+	// different record may wake it next time.
 	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil {
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
@@ -128,7 +129,8 @@ func (w *activation) retryLog(err error, attempt int) error {
 	return nil
 }
 
-// commit writes the run's new call results to the call log. It returns Undecided if that succeeded and this task still owns the run.
+// commit writes the run's new call results to the call log. A zero Outcome means that the run may go on. Any other means that it must stop,
+// for example because another task has taken it over.
 func (w *activation) commit() engine.Outcome {
 	tape := w.run.TakeTape()
 	if len(tape) == 0 {
@@ -170,7 +172,8 @@ func (w *activation) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave records in the call log that the run is about to be stored. MustDetour means that it will wait in the workflow's journal.
+// commitLeave records in the call log that the run is about to be stored. Pass engine.MustDetour if the run will wait in the journal, as it
+// does for an answer or event.
 func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
@@ -180,8 +183,8 @@ func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe arranges for a cleanup after the outcome o has been stored. The cleanup writes the end marker to the call log, and deletes
-// the files that the run no longer needs.
+// markWhenSafe schedules a cleanup for when the outcome o has been stored. The cleanup marks this part of the run as finished in the call
+// log, and deletes the files that the run no longer needs.
 func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
@@ -225,9 +228,9 @@ const (
 	maxLogged = 16 << 20
 )
 
-// checkpointIsDue reports whether it is time to store the run's state. Normally it is once the run has worked for "times" checkpoint
-// intervals. A large run is costly to store, and the call log already protects it against a crash. So its checkpoint is put off until the
-// data that it has logged is larger than its state.
+// checkpointIsDue reports whether the run's state should be stored now. A small run is stored once it has worked for the given number of
+// checkpoint intervals. A large run is costly to store, and the call log already protects it against a crash. So it normally waits until it
+// has logged more bytes than its own size.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

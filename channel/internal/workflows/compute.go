@@ -14,11 +14,12 @@ import (
 
 // All CPU work on a run's data must happen inside a turn granted by the cpuQueue.
 
-// maxComputing caps how many runs normally compute at once. This bounds the memory of expressions, which the budget does not track.
+// maxComputing caps how many runs use the CPU at once, apart from the cpuQueue's spare slots. The memory budget does not track what
+// expressions allocate, so this cap is what limits that memory.
 const maxComputing = 8
 
-// budgetPerSlot limits how many runs may use a lot of memory at once. The limit is the memory budget divided by budgetPerSlot. See
-// workflow.Gate.
+// For every budgetPerSlot bytes of the memory budget, one run at a time may do a memory-heavy computation. A budget of 1 GiB allows four.
+// See workflow.Gate.
 const budgetPerSlot = 256 << 20
 
 // stalledAfter is how long a CPU turn may last before it counts as hung. Turns take 50 ms unless a library call hangs.
@@ -64,8 +65,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause interrupts a long computation to let other runs use the CPU. It returns when there is enough memory to continue, or ctx ends. It
-// charges the run's memory to the budget first, because nothing else limits how much memory paused runs hold.
+// pause interrupts a long computation to let other runs use the CPU. Any number of runs can be paused, so their memory is charged to the
+// budget. pause returns when there is enough memory to continue, or ctx ends.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -86,7 +87,8 @@ func (w *activation) memoryWait() context.Context {
 	return w.Context()
 }
 
-// withRun runs f in a CPU turn, during which the interpreter may pause for other runs. It returns false if cancellation cut f short.
+// withRun waits until the run may use the CPU, and calls f. The interpreter may pause inside f to let other runs compute. withRun returns
+// false if f was cancelled before it finished.
 func (w *activation) withRun(f func()) (whole bool) {
 	w.cutOff = false
 	w.computeLong(func(leave leaveCPU) {
@@ -148,7 +150,8 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
-	// The name must survive a crash, but a different record may wake the run next time. So use the run's own key and its wake count.
+	// The crash count is stored under these names, so they must be the same after a restart. A waiting run may be woken by a different
+	// record next time, so identify it by its own key and wake count instead.
 	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil {
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}

@@ -35,7 +35,7 @@ type cpuQueue struct {
 	arrived uint64
 }
 
-// cpuSlot describes a running turn. The slot is free if workflow is nil.
+// cpuSlot describes a computation that is using the CPU right now. The slot is free if workflow is nil.
 type cpuSlot struct {
 	workflow *cpuAccount
 	began    time.Duration
@@ -51,8 +51,8 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	// floor keeps a workflow or namespace from saving up CPU time while it is idle. It is the highest usage that any child account had when
-	// it was given the CPU. When an idle child becomes active again, its usage is raised to floor.
+	// floor keeps idle members (a namespace's workflows, or the process's namespaces) from saving up CPU time. It is the highest usage that
+	// any member had when it was given the CPU. A member that becomes active again starts with at least this usage.
 	floor time.Duration
 	crowd int // number of children at which the idle ones are pruned
 }
@@ -86,7 +86,7 @@ type leaveCPU func(meanwhile func())
 // doLong is like do, but f may yield its turn.
 func (q *cpuQueue) doLong(o cpuOwner, f func(leaveCPU)) { q.run(o, false, f) }
 
-// doAlone is like doLong, but its turns are exclusive: no other turn runs at the same time.
+// doAlone runs f while no other run uses the CPU. f may pause to let others compute.
 func (q *cpuQueue) doAlone(o cpuOwner, f func(leaveCPU)) { q.run(o, true, f) }
 
 func (q *cpuQueue) run(o cpuOwner, alone bool, f func(leaveCPU)) {

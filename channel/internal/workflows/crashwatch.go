@@ -23,9 +23,10 @@ import (
 //	raise the crash count --> compute --> lower it again
 //	'------------------ no other run computes ---------'
 //
-// If the process dies in the middle, the count stays raised. A crash while the suspect only waits for a call is not counted. The count is
-// kept in a small object in the payload store, called a note. At MaxCrashes the work is rejected. The count is reset once the work gets
-// past the computation that crashed, so that unrelated kills do not add up against a healthy run.
+// If the process dies while computing, the count stays raised. At MaxCrashes the work is rejected. Once the work gets past the computation
+// that crashed, its count is reset, so that unrelated kills do not add up against a healthy run.
+//
+// Each count is a small object in the payload store, called a note.
 //
 // # Decisions
 //
@@ -62,8 +63,8 @@ const (
 	// After a crash, the culprit is usually among the first records that a log delivers. But finished records whose acks were lost may be
 	// redelivered ahead of it. So we also suspect every record that arrives within suspectPeriod of the first.
 	suspectPeriod = 5 * time.Second
-	// To find the cause of a crash, a suspected run computes while all other runs wait. That is slow, so it is done for only maxAlone
-	// computations. A run that is known to have been computing during a crash always computes alone.
+	// To find the cause of a crash, a suspected run computes while all other runs wait. That is slow, so the process stops doing it after
+	// maxAlone computations. The limit does not apply to a run that is known to have been computing during a crash.
 	maxAlone = 64
 	// suspectResetAfter is the quiet time after which a count of suspected work (suspectStreak) is reset to zero.
 	suspectResetAfter = time.Minute
@@ -86,7 +87,8 @@ type crashWatch struct {
 	downUntil time.Time
 }
 
-// suspectStreak counts work that is suspected of causing a crash. The count restarts after a gap longer than suspectResetAfter.
+// suspectStreak counts the records or computations that are suspected after a crash, so that only the first ones get the costly checks. The
+// count restarts after a gap longer than suspectResetAfter.
 type suspectStreak struct {
 	first, last time.Time
 	n           int
@@ -167,8 +169,10 @@ func (w *crashWatch) stop() {
 	}
 }
 
-// loadSuspect loads how often the named work has crashed a process. At MaxCrashes it fails with flow.ErrEndsProcess. While the store is
-// down, it returns nil. The name must be valid in the payload store, and the same in all processes. The context must outlast the work.
+// loadSuspect loads how often the named work has crashed a process, and fails with flow.ErrEndsProcess at MaxCrashes. It returns (nil, nil)
+// while the payload store is down.
+//
+// The name becomes part of an object name in that store, and must be the same in all processes. ctx must outlast the work.
 func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
 	if w.storeIsDown() {
 		return nil, nil
@@ -246,8 +250,8 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying sets whether the run is replaying its call log. A run is cleared of blame once it gets past the computation that crashed,
-// which we tell by counting computations. A replay can get longer with each crash, so counting it would fake progress.
+// setReplaying turns off the counting of computations while the run replays its call log. A run that crashed in its 5th computation is
+// cleared once it survives that many. A replay can get longer with each crash, and could reach 5 without getting to the work that crashed.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
@@ -258,7 +262,7 @@ func (s *crashSuspect) setReplaying(is bool) {
 // and lowers it again if f returns.
 func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
-// computeLong is like compute, but f may yield the CPU. A crash during a yield is not counted, since other runs are computing then.
+// computeLong is like compute, but f may pause to let other runs use the CPU. A crash during such a pause is not blamed on this run.
 func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()

@@ -90,8 +90,8 @@ func messageOf(e *event.Event, data []byte) workflow.Message {
 	return workflow.Message{ContentType: e.DataContentType, Data: data, Attributes: attributes}
 }
 
-// eventOf builds the event that a workflow task sends. The event counts as part of the same run, but the steps that it reaches get
-// idempotency keys of their own. It does not inherit the caller that waits for the workflow's answer.
+// eventOf builds the event that a workflow task sends. The event belongs to the same run, but the steps that it reaches get idempotency
+// keys of their own. Their answers do not go to a client that waits for the workflow's result.
 func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	e, err := parseEvent(effect)
 	if err == nil && effect.File != nil {

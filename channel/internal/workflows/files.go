@@ -53,8 +53,10 @@ func (w *activation) keepsInput() bool {
 }
 
 // reserveFiles reserves payload store space for a new run's files, assuming that each is as large as the input. It returns false if the run
-// must wait for space. A run that may have begun before a crash never waits. To wait, it would be stored as a new record, and could then no
-// longer find its earlier results in the call log.
+// must wait for space.
+//
+// A run that may have begun before a crash never waits. Waiting would move it to a new record, and its results in the call log can be found
+// only through the original record.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -96,9 +98,9 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 		return taken.file, nil
 	}
 	store := w.files()
-	// If the namespace is over its storage quota, the run normally waits. A run that may already have started does not (see reserveFiles).
-	// A run that another flow called could deadlock, because that flow may hold the space until it gets the answer. So such a run waits
-	// only if its input has to be decompressed.
+	// If the namespace is over its storage quota, the run waits for space. Two kinds of run do not. One may have begun before a crash (see
+	// reserveFiles). The other was called by a flow, which may hold the space until it gets the answer, so waiting could deadlock. A called
+	// run does wait if its input must be decompressed.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -127,8 +129,8 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 		return answer, nil
 	}
 	p, err := w.files().Payload(f, true)
-	// Let the answer own the file, so that both are deleted together. Skip this during crash recovery: an answer that was sent before the
-	// crash may still need the file.
+	// If only this run uses the file, let it be deleted together with the answer. That is unsafe after a crash: a copy of the answer may
+	// already have been sent, and still need the file.
 	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering {
 		p = own
 	}
@@ -148,12 +150,13 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		// The answer carries one of the run's files, which must survive if the answer is forwarded. Forwarding marks the answer's Payload
-		// value as in use, so the cleanup below must check that very value.
+		// The answer carries one of the run's files, which must not be deleted if the answer is forwarded. We have two Payload values for
+		// that file, and forwarding marks only the answer's as in use. So give that one to the cleanup below.
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
-		// The cleanup below deletes the run's current files. Keep the cancellation from also using the outdated list in the stored run.
+		// Cancelling a stored run normally deletes the files that it lists. That list is outdated by now, so disable it. The cleanup below
+		// deletes the current files.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
 	// The payload of a redelivered input is normally not deleted, because an earlier delivery may have passed it on. Here the call log
@@ -183,7 +186,8 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	}
 }
 
-// Dropped deletes the files of a run that an operator has dropped. e is the stored run or, if the run was never stored, its input.
+// Dropped deletes the files of a run that an operator has dropped. e is the run's saved state, or the event that started the run if no
+// state was saved.
 func (rt *Runtime) Dropped(ctx context.Context, s *flow.Step, e *event.Event) {
 	if s.Workflow == nil || e.Get(endedAttribute) != "" { // keep the files: the run continued after e was stored, and may have shared them
 		return

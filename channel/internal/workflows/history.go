@@ -60,8 +60,8 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep copies the newest history entry into the call log's next write, so that the entry survives a crash. This is not needed for task
-// starts, or for answers and events that woke the run. Crash recovery recreates those entries.
+// tapeStep adds the newest history entry to the call log's next write, so that the entry survives a crash. Use it only for entries that
+// crash recovery cannot recreate, such as a call's attempts.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
@@ -80,7 +80,8 @@ func (w *activation) recordFiles(o *engine.Outcome) {
 	w.page.SetFiles(w.files().ForHistory(w.run.Files(), o.Verdict == engine.Answered || o.Verdict == engine.Cancelled, passedOn))
 }
 
-// flushPage saves the run's history before the run is stored. On false, the caller must leave the record unacked (flow.GivenBack).
+// flushPage saves the run's history before the run is stored. If it returns false, the caller must leave the run's record unacked, so that
+// it is redelivered.
 func (w *activation) flushPage() bool {
 	return w.page == nil || !w.page.MustFlush() || w.writer.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
@@ -110,8 +111,8 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Leave out a successful response for now. tapeStep copies this history entry to the call log, which would then hold the
-			// response twice. recordAnswer adds it afterwards.
+			// Add only a failed or abandoned call's response here. This history entry is copied to the call log, which gets a successful
+			// response anyway. To avoid logging that twice, recordAnswer adds it after the copy is made.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
@@ -186,8 +187,8 @@ func (w *activation) recordRecovery(step workflow.Step) {
 	}
 }
 
-// recordLoss reports a branch that dropped out of a competing fork, where the first branch to finish wins. It covers only expression
-// errors, which go to the log and the history. A failed call is already recorded by recordCall.
+// recordLoss is called when a branch fails in a fork whose branches race each other. If an expression caused the failure, it logs the error
+// and adds it to the history. A failed call needs nothing, because recordCall has recorded it.
 func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	if !fault.OfExpression() {
 		return

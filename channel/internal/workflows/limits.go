@@ -85,8 +85,8 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// refresh checks the calls that have waited for a rate or concurrency limit, and reports whether any contains an outdated timestamp. If so,
-// the caller must advance the run, which rebuilds those calls.
+// refresh reports whether any call went stale while it waited for a rate or concurrency limit. That happens if its arguments use the
+// current time. The caller must then advance the run, which evaluates those arguments again.
 func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	for _, e := range ready {
 		if c := w.limited.calls[e]; c != nil && !c.fresh {
@@ -96,8 +96,8 @@ func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 	return stale
 }
 
-// enqueue tells the rate and concurrency limiters what the run needs now. It releases the permits of calls that are no longer wanted. If
-// other calls keep the run in memory (busy), it queues the calls that lack a permit. Otherwise they are queued when the run is stored.
+// enqueue releases the limiter permits of calls that the run no longer wants, and queues the calls that still need one. It queues them only
+// if the run stays in memory for other calls (busy). Otherwise that happens when the run is stored.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -133,8 +133,8 @@ func (w *activation) givePermit(c *call) {
 	}
 }
 
-// boundSlotWait limits how long req may wait if its server has too many requests in flight. A call that holds a limiter's permit may wait
-// until shutdown, because after a timeout it would have to queue for the permit again. Such calls are few.
+// boundSlotWait limits how long req may wait if its server has too many requests in flight. A call that has already passed a rate or
+// concurrency limiter may wait until shutdown. A timeout would send it back to that limiter's queue, and such calls are few.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
@@ -157,7 +157,8 @@ func (c *call) unlessCancelled(context.Context) error {
 	return nil
 }
 
-// awaitTurn waits for the call's rate limit, for calls where the Sender does not. On failure it sets c.result and returns false.
+// awaitTurn waits until the rate limit allows a call to another flow. For HTTP calls, the Sender does this waiting. On failure, awaitTurn
+// sets c.result and returns false.
 func (c *call) awaitTurn(ctx context.Context) bool {
 	if c.permit == nil {
 		return true

@@ -30,7 +30,7 @@ type unsentError struct{ error }
 
 func (e unsentError) Unwrap() []error { return []error{e.error, egress.ErrNotSent} }
 
-// tokenDelayedError reports a temporary failure of a token request, with the RetryAfter and Waited values of its result.
+// tokenDelayedError is a temporary failure to get an access token. It holds the server's Retry-After, and how long the request was queued.
 type tokenDelayedError struct {
 	unsentError
 	retryAfter, waited time.Duration
@@ -113,8 +113,8 @@ type tokenFetch struct {
 	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch lets concurrent calls share one request for an access token. It returns the cached request if that is still in flight, or has a
-// usable token. A token is unusable if it is due for renewal, or equals "refused". If isNew is set, the caller must send the request.
+// fetch lets concurrent calls share one request for an access token. It returns a request that is in flight, a finished one (isDone), or a
+// new one that the caller must send (isNew). To avoid a token that the server has rejected, pass it as "refused".
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,16 +14,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// runMemory charges a run's data to its workflow's share of the memory budget (see engine.MemoryShares). It is kept in the task's
-// engine.Workspace, so it survives short waits.
+// runMemory charges a run's data to its workflow's share of the memory budget (see engine.MemoryShares). It belongs to the task
+// (engine.Workspace), so it is kept if the task pauses briefly and then loads the run again.
 type runMemory struct {
 	*engine.MemoryHolder
 	loggedTask
 	forRun *computer // nil before the first activation
 	input  takenInput
 	data   int64 // bytes charged for the run's own data
-	// turn is a lock that lets a run buffer only one large input or answer at a time, however many calls are in flight. It is held from
-	// before the read until the run has consumed the data. It also guards the next field.
+	// turn is a lock that keeps a run's parallel calls from buffering several large inputs or answers at once. It is held from before the
+	// read until the data is passed to the run. It also guards the field "reserved".
 	turn     chan struct{}
 	reserved int64
 }
@@ -33,7 +33,8 @@ const (
 	textCopies = 2
 	// Data smaller than unchargedData bytes does not count against the memory budget. This saves taking the budget's lock.
 	unchargedData = 32 << 10
-	// A text of up to shortText bytes is decoded without reserving memory. Even at worst, its decoded size is near unchargedData.
+	// A text of up to shortText bytes is decoded without reserving memory. Even in the worst case, the result is about as small as the data
+	// that the budget ignores anyway.
 	shortText = 1 << 10
 )
 
@@ -99,7 +100,7 @@ type memoryReservation struct {
 	hasTurn bool
 }
 
-// take reserves the memory to read n more bytes. It may block, as a run's large reads take turns.
+// take reserves the memory to read n more bytes. It blocks while memory is short, or while the run is reading other large data.
 func (r *memoryReservation) take(ctx context.Context, n int) error {
 	m := r.of
 	if !r.hasTurn {

@@ -143,7 +143,7 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			// Clear the fields that we do not need. This frees the event's memory, and saves the search a lookup of callback deadlines.
+			// Drop the event to free its memory. Drop the key too, or the search would use it to look up a deadline that we do not need.
 			r.Event, r.Key = nil, ""
 			return true
 		},

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Migrate (migrate.go) cannot rewrite a stored run: log records are immutable, and a second record would duplicate the run.
-// Instead Migrate stores a runs.Migration. The next task that loads the run applies that migration.
+// This file switches a run to a newer definition when the run is next loaded. The operator's command (migrate.go) only stores a request for
+// that, a runs.Migration. It cannot change the run itself: log records are immutable, and a second record would duplicate the run.
 
 func (w *activation) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {
@@ -91,8 +91,8 @@ func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Pie
 
 func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
 
-// A run migrates only when it wakes, and the workflow may have been edited again by then. So a migration saves a copy of its target
-// definition in the payload store. The store deletes large metadata objects after a day, so the copy is split into signed pieces of
+// A run migrates only when it wakes, and the workflow may have been edited again by then. So a migration saves its target definition in the
+// payload store. The store keeps metadata for more than a day only if it is small. The definition is therefore saved in signed pieces of
 // definitionPiece bytes.
 const (
 	definitionPiece = 15 << 10

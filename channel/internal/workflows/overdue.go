@@ -13,7 +13,7 @@ import (
 // waits/overdue.go). It needs no signature: a sender who forges it only makes their own run receive older events.
 const failedAttribute = "sidestepfailed"
 
-// noteFailure sets failedAttribute on a failed run's dead letter, if the workflow listens for events.
+// noteFailure records in a run's dead letter when the run first failed, so that after a redrive it can get the events that it missed.
 func (w *activation) noteFailure(o *engine.Outcome) {
 	if o.Verdict != engine.Failed || len(w.step.Workflow.Listens) == 0 || hasFailed(w.At().Event) {
 		return
@@ -28,7 +28,8 @@ func (w *activation) noteFailure(o *engine.Outcome) {
 
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
-// isStale reports whether a redriven run must ignore an event that was kept for it, because the event expired before the run failed.
+// isStale reports whether an event is too old for a redriven run. Such a run gets the events that expired while it was a dead letter, but
+// not those that had expired before it failed.
 func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
 	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file resumes a run after a crash, by replaying the call results in its call log. Only a run whose record looks redelivered starts
-// with a replay; other runs are assumed to be new. A wrong guess is safe. The run's first write to the log then fails with ErrOvertaken
-// before any call is made, and the run restarts with a replay.
+// This file resumes a run after a crash, by replaying the call results in its call log. The log is read only if the run's record looks
+// redelivered. Mistaking an interrupted run for a new one is safe: its first write to the log, which precedes any call, fails with
+// ErrOvertaken. The run then restarts with a replay.
 
 const (
 	// Two tasks can end up with copies of the same run. One executes it, and the other takes over if nothing is logged for rivalTimeout. A
@@ -33,8 +33,8 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		// This run may have crashed a process. crashwatch.go numbers the run's computations to recognize the one that crashed. Always start
-		// with a replay, so that the numbering is the same after every restart.
+		// This run may have crashed a process. crashwatch.go remembers where by counting, as in "the run's 3rd computation". That works
+		// only if the run starts the same way after every restart, so always start with a replay.
 		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
@@ -64,7 +64,8 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	// The run looks unfinished, but it may have ended elsewhere. A process that was frozen could have written these entries afterwards.
+	// The call log shows an unfinished run, but that can mislead. A process that was frozen may have written the entries after another
+	// process had finished the run.
 	if o := w.checkHold(); o.Verdict != engine.Undecided {
 		return o
 	}
@@ -79,12 +80,13 @@ func (w *activation) recover() engine.Outcome {
 	return r.endAgain()
 }
 
-// awaitRival waits while another task is executing the same run, as recent entries in the call log show. It need not wait if that task was
-// processing the same input record as we are. The broker has redelivered the record to us, so that task no longer owns it.
+// awaitRival waits while another task is executing the same run, that is, until the run's newest call log entry is old enough.
 func (w *activation) awaitRival() error {
 	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
 		holder, at, err := w.chain.Latest(w.Context())
+		// Equal holders mean that the other task had the same input record, or that both woke the run from its mailbox. That work has
+		// since been handed to us, so we take over at once, unless the run was taken from us before.
 		if err != nil || holder == w.chain.Holder && w.memory.losses == 0 || time.Since(at) >= timeout {
 			return err
 		}
@@ -117,8 +119,8 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// maxGathered is how many bytes of the call log are replayed in one batch. Batching matters because, after a crash, crashwatch.go writes to
-// the payload store before and after each computation.
+// maxGathered is how many bytes of the call log are replayed in one computation. After a crash, each computation may cost two writes to the
+// payload store (see crashwatch.go), so replaying entry by entry would be slow.
 const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
@@ -132,8 +134,8 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition switches the replay to the definition that the run started with, in case the workflow was edited since. It takes the
-// run's first write to the call log, whose header identifies that definition. It returns the data after the header.
+// restoreDefinition switches the replay to the definition that the run started with, in case the workflow was edited since. The argument is
+// the first data that the run logged, and begins with a header that identifies the definition. The result is the data after that header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -188,8 +190,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain handles a replay that shows that the run had already finished, or begun to wait, when the process crashed. The run's answer or
-// state may not have been stored, so we store it again. If that leaves two copies of the run, the first to continue wins.
+// endAgain handles a run that had just finished, or begun to wait, when the process crashed. We cannot tell whether its answer or state was
+// stored, so we store it now. If that duplicates the run, the call log lets only one copy continue.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -235,8 +237,8 @@ func (w *activation) returnSignals() bool {
 	}
 }
 
-// checkHold makes sure that no other process finished the run while this one was frozen. It returns Undecided if the run may continue
-// here. After a long freeze the call log may have forgotten the run's end, so we ask the backend whether the run's record was acked.
+// checkHold returns the zero Outcome if this process may continue the run. If the process was frozen for a long time, another may have
+// finished the run, and the call log may no longer show that. In that case checkHold asks the backend whether the run's record was acked.
 func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {

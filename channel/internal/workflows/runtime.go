@@ -204,15 +204,14 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check handles stored runs that are left over after an edit replaced their workflow with the ordinary step s. It fails them, because their
-// private state must not be sent to s. It returns Undecided for all other events. That includes runs from other channels, because s may be
-// their dead letter sink.
+// Check keeps a stored run's private state from being sent to an ordinary step. That could happen after an edit replaces the workflow with
+// the step s, so Check fails such a run. For all other events it returns the zero Outcome.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	// Leave a run alone while it is paused or sleeping, because its workflow may be restored before it has to continue. Also leave runs of
-	// other channels alone.
+	// Leave a run alone while it is paused or sleeping, because its workflow may be restored before it has to continue. Also let runs of
+	// other channels through, because s may be their dead letter sink.
 	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) {
 		return engine.Outcome{}
 	}

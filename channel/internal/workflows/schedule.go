@@ -13,9 +13,8 @@ import (
 // scheduledType is the type of the event that starts a scheduled run. The event's id is the scheduled time.
 const scheduledType = "dev.sidestep.workflow.scheduled"
 
-// StartScheduled starts the run that is scheduled for the time "due". Several dispatchers may call it for that run, up to the next
-// scheduled time. If they share a payload store, they deduplicate through it, and only one run starts. Events from outside cannot
-// interfere with this deduplication.
+// StartScheduled starts the run that is scheduled for the time "due". Several dispatchers may call it for the same run, until the time
+// "next". Only one run starts, provided that they share a payload store. A sender cannot suppress the run by posting a lookalike event.
 func (rt *Runtime) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	view := rt.Tables.Hold()
 	defer view.Release()

@@ -12,11 +12,11 @@ import (
 // A sleeping run is normally serialized, and restored when it wakes. A loop with a short wait would then serialize all its data
 // in every iteration. So a large run stays in memory during short sleeps, and still counts as one of the step's events in flight.
 const (
-	// largeRun is the size, in bytes, above which serializing a run costs more than a call.
+	// largeRun is the size, in bytes, above which we avoid storing a run. Serializing it would cost more than making one of its calls.
 	largeRun = 4 << 10
-	// A run that sleeps in memory occupies one of its step's in-flight slots, so such runs may take only 1/shortSleepShare of the slots.
-	// Sleeps up to negligibleSleep are exempt, because storing the run would take longer.
+	// Runs that sleep in memory count towards their step's limit on events in flight. They may use only 1/shortSleepShare of that limit.
 	shortSleepShare = 8
+	// A sleep of up to negligibleSleep may exceed that share, because storing the run would take longer than the sleep.
 	negligibleSleep = 10 * time.Millisecond
 )
 
@@ -39,8 +39,8 @@ func (n *shortSleepers) add(uid string, runs int) int {
 	return n.of[uid]
 }
 
-// shortSleep lets a large run sleep in memory, which saves storing it. It returns Undecided at step.Wake or at shutdown. Small runs are
-// stored as for any sleep, and so are large ones if too many are in memory or the process is stopping.
+// shortSleep sleeps in memory until step.Wake or shutdown, which saves storing a large run. It then returns the zero Outcome. If the run is
+// small, or cannot stay in memory, it is stored as for a long sleep.
 func (w *activation) shortSleep(step workflow.Step) engine.Outcome {
 	until := step.Wake
 	if w.stopping() || w.run.Size() < largeRun {

@@ -21,8 +21,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run that waits for an answer or event (a signal) is stored in the workflow's journal under its own key, its mailbox (see join/runs.go).
-// If the run has to sleep or delay a retry while it expects a signal, it waits there too, so that the signal finds it.
+// A run that waits for an answer or event is stored in the workflow's journal, under a key called its mailbox (see join/runs.go). Its
+// answers and events, called signals, are sent to that key. So as long as a run expects a signal, it also spends its sleeps and retry
+// delays there.
 //
 //	activation --park--> mailbox --a signal, or its time--> Wake: the run gets its signals --> the next activation
 //
@@ -78,8 +79,8 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	// Keep the time at which the wait first began, unless the deadline has passed. In that case the journal grants extra time in proportion
-	// to the wait's length, so an earlier start would delay the wake-up.
+	// If this continues an interrupted wait, keep the original start time. Do not if the deadline has already passed. The journal gives an
+	// overdue wait a grace period of up to Deadline minus Since, so an earlier start would delay the wake-up.
 	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}
@@ -117,7 +118,8 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	// Choose the run's ID in the call log before adding the answers and events. After a crash they may differ, but the ID must not.
+	// Fix the run's ID in the call log now, so that it does not depend on the answers and events added below. After a crash, the run may be
+	// woken with different ones, and must still find its log entries.
 	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e)))))
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {

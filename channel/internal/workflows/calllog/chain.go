@@ -48,7 +48,7 @@ func (c *Chain) persist(try func() error) error {
 	}
 }
 
-// check returns an error if the activation has finished or the chain's entries are no longer valid.
+// check reports whether c may still be used. It returns ErrDone or ErrOvertaken if this part of the run has already been finished.
 func (c *Chain) check(x *index) error {
 	if x.isDone(c.Activation) {
 		return ErrDone
@@ -105,7 +105,8 @@ func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	return links, err
 }
 
-// Latest returns who wrote the chain's newest entry (see Holder), and when. Both are zero if c has already seen all entries.
+// Latest looks for entries that c has neither read nor written. It returns the Chain.Holder and time of the newest, or zero values if there
+// are none.
 func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
@@ -153,7 +154,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	}
 }
 
-// fetch reads from the log the entries that the links point to. It always reads the first, but may stop early if the rest are far away.
+// fetch reads the entries at the given log positions. To avoid a long scan it may return only the first few, but always at least one.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
 	const maxSkipped = 8 // stop after this many records without a match
 	skipped, bytes := 0, 0
@@ -172,8 +173,8 @@ func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err e
 	return entries, err
 }
 
-// Finish writes a marker that says that activation s has ended, so that a redelivered copy of the run is not executed again. The marker is
-// kept as long as the workflow has an unacked record that was ready for delivery at the time "due".
+// Finish writes a marker that says that s has ended, so that a redelivered copy of the run is not executed again. Pass the latest time at
+// which such a copy can be due. The marker is kept until all of the workflow's records that were due by then are acked.
 func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {
 	return l.do(ctx, &entry{flags: isMarker, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
 }

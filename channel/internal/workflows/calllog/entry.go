@@ -28,8 +28,8 @@ type flags byte
 
 const (
 	isMarker flags = 1 << iota
-	// isCopy marks an entry that Trim copied to the end of the log. If two entries have the same predecessor, the earlier one normally
-	// wins. A copy wins wherever it is, because Trim copies only winners.
+	// isCopy marks an entry that Trim copied to the end of the log. When two entries compete for the same place in a run, readers normally
+	// accept the earlier one. But they always accept a copy, because its original came first.
 	isCopy
 	// isShared marks an entry of a text stored by Chain.Share. Such entries belong to no run, so finishing a run does not remove them.
 	isShared

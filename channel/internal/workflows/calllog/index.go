@@ -22,8 +22,8 @@ type run struct {
 	shared      bool
 }
 
-// slot is a position in a run's chain of log entries: the position after a given entry, in a given activation. Two processes may write an
-// entry for the same slot, and only one wins.
+// slot is a place in a run's sequence of log entries. It consists of the Activation.Number and the ID of the preceding entry. If two
+// processes write an entry for the same slot, only one entry counts.
 type slot struct {
 	number uint32
 	after  uint64
@@ -97,7 +97,7 @@ func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	return l, has
 }
 
-// chain locates the entries of activation s that follow the entry with the given ID, in order.
+// chain returns the log positions of the entries that s wrote after the entry with the given ID, oldest first.
 func (x *index) chain(s Activation, id uint64) (links []link) {
 	for l, has := x.after(s, id); has && len(links) < len(x.runs[s.Run].next); l, has = x.after(s, l.id) {
 		links = append(links, l)

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// Linger is the minimum time that an activation's end marker is kept, so that slow readers and redelivered runs still find it.
+	// Linger is the minimum time that the log remembers that a run has finished or reached a checkpoint (see Log.Finish). It gives slow
+	// readers and redelivered runs time to find out.
 	Linger = time.Minute
 	// gap is how long a process may go without reading the log. After that it could miss an end marker, because markers may be trimmed
 	// after Linger. Using only half of Linger allows for clock skew.
@@ -161,8 +162,8 @@ func (l *Log) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// isInStep records a read of the log. If the previous read is so old that records may have been missed, it clears the index and returns
-// false.
+// isInStep is called when the log is read, and reports whether the index can still be trusted. If the previous read was too long ago,
+// records may have been trimmed unread. It then clears the index and returns false.
 func (l *Log) isInStep() bool {
 	was := l.lastRead
 	l.lastRead = time.Now()
@@ -175,9 +176,9 @@ func (l *Log) isInStep() bool {
 	return false
 }
 
-// MayHaveMissed reports whether this process recently stopped reading the log for a long time, as in a freeze or disconnection. Another
-// process may have finished the caller's run meanwhile, and the marker that says so may have expired unread. Pass the earliest time at
-// which the caller's work could have started.
+// MayHaveMissed reports whether this process has just recovered from a long freeze or disconnection. If so, another process may have
+// finished the caller's run meanwhile, and the log may no longer show that. Pass the earliest time at which the caller's work could have
+// started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

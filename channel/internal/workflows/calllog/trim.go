@@ -12,39 +12,41 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Records are acked oldest first, so that the broker does not have to track holes. Live entries in those records are first copied
-// to the end of the log. Trimming happens only when it frees at least as many bytes as it copies.
+// This file frees space in the log by acking its oldest records, in order, so that the broker need not track gaps. Entries that are still
+// needed are first copied to the end of the log. This is done only if it frees at least as many bytes as it copies.
 const (
 	// TrimInterval is how often Trim is to be called.
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// Trim normally stops reading an idle log, and the next run then has to rebuild the index. With more than maxIdleMarks end markers that
-	// would be slow, so Trim keeps reading.
+	// A log with more than maxIdleMarks end markers never counts as idle. Trim rarely reads an idle log, so its index goes stale and the
+	// next run must rebuild it. With many markers, that would be slow.
 	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
-	// Remember is how long an end marker is kept if its run was resumed from a checkpoint. A process that was frozen may come back and
-	// store an outdated copy of such a run. Only the marker keeps that copy from executing, so it must outlast the freeze.
+	// Remember is how long the log remembers the end of work that was resumed from a checkpoint. A frozen process may come back and store
+	// an outdated copy of such a run. If the log had forgotten the end by then, that copy would be executed again.
 	Remember = time.Hour
-	// maxMarks limits the end markers in one log. A log that has more drops its markers early, as soon as Linger has passed.
+	// maxMarks limits how many end markers (see Log.Finish) one log keeps. Above it, they are kept only for the minimum time, Linger.
 	maxMarks = 200_000
-	// sharedMarks limits the end markers in all call logs together. Namespaces with few markers may exceed it (see budget.Usage).
+	// sharedMarks limits the end markers in all call logs together. It is a soft limit: when it is reached, namespaces that have few
+	// markers still keep theirs (see budget.Usage).
 	sharedMarks = 1_000_000
 )
 
 // trimming is the state kept between calls to Trim. Only Trim's caller may access it.
 type trimming struct {
 	last, running time.Time // when Trim last read the log, and since when it has been running regularly
-	// front is where the log ended at the previous Trim. Trim acks only up to there, because newer records are mostly still needed.
+	// front is the position of the last record that the previous Trim saw. The next Trim acks no further, because newer records are mostly
+	// still needed.
 	front   backend.Position
 	marks   int  // number of markers at the start of the last Trim
 	crowded bool // the namespace has more than its share of sharedMarks
 }
 
-// ShareMarks divides the overall limit on end markers (sharedMarks) among the namespaces. If a namespace has too many markers, its logs
-// drop them early at their next Trim. ShareMarks must not run during a Trim.
+// ShareMarks keeps the logs from remembering too many finished runs in total (sharedMarks). It flags the logs of each namespace that is
+// over its share, so that their next Trim forgets such runs early. It must not run during a Trim.
 func ShareMarks(logs []*Log) {
 	var marks budget.Usage
 	for _, l := range logs {
@@ -55,9 +57,7 @@ func ShareMarks(logs []*Log) {
 	}
 }
 
-// Trim acks the call log records that are no longer needed. Call it only while this process consumes the workflow's events. After a pause
-// or outage, redelivered runs need the log to learn that they have already ended. So Trim then waits for Linger before it expires
-// anything.
+// Trim acks the call log records that are no longer needed. Call it only while this process consumes the workflow's events.
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
 	var idle, expires bool
@@ -73,6 +73,8 @@ func (l *Log) Trim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// After a pause or outage, runs are redelivered and need the log to learn that they have already ended. So expire nothing until Trim
+	// has been running regularly for Linger.
 	if time.Since(t.last) > Linger {
 		t.running = time.Now()
 	}
@@ -86,7 +88,7 @@ func (l *Log) Trim(ctx context.Context) error {
 	return l.ackUpTo(ctx, front)
 }
 
-// isIdle reports whether Trim has nothing to free now, and nothing to expire within Linger.
+// isIdle reports whether Trim can skip this log, because there is nothing to free and nothing will expire soon.
 func (x *index) isIdle(crowded bool) bool {
 	if len(x.runs) > 0 || len(x.marks) > maxIdleMarks || x.bytes > 2*x.neededBytes() {
 		return false
@@ -106,7 +108,8 @@ func (l *Log) locked(f func(*index)) {
 	f(&l.x)
 }
 
-// expire drops old markers and entries from the index, once no redelivered run can need them. oldestDue comes from Config.OldestDue.
+// expire drops from the index whatever no redelivered run can still need. oldestDue comes from Config.OldestDue. If the namespace has too
+// many end markers (crowded), they are dropped early.
 func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 	old := now.Add(-Linger).UnixMilli()
 	settled := old
@@ -160,7 +163,7 @@ type linkName struct {
 	id uint64
 }
 
-// planFor returns the plan for trimming up to the given position, or nil if that would free too little.
+// planFor lists the entries to preserve when the log is acked up to the given position. It returns nil if acking would free too little.
 func (x *index) planFor(front backend.Position) *plan {
 	if front.Incarnation == "" || x.bytes <= 2*x.neededBytes() {
 		return nil
@@ -212,7 +215,7 @@ func (l *Log) ackUpTo(ctx context.Context, front backend.Position) error {
 	return err
 }
 
-// take returns the entries of a record that the plan wants copied. It crosses them off, so that each is copied only once.
+// take returns the entries of a record that must be copied before it is acked. It removes them from p, so that each is copied once.
 func (p *plan) take(record []byte) (copies []entry) {
 	for e := range entriesOf(record) {
 		if at, needed := p.links[linkName{e.Activation, e.id}]; needed {

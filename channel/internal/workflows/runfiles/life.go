@@ -15,11 +15,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run's files expire unless they are renewed, like any payload. It is enough to renew them whenever the run is stored, however long it
-// then waits. The payload store does not delete an expired file while a record written before the expiry is still unacked.
+// A run's files expire unless they are renewed, so they are renewed whenever the run is stored. They need no renewal while the run waits.
+// Its record is unacked then, and the payload store keeps an expired file as long as any record from before the expiry is unacked.
 
-// Renew extends the life of files that expire soon, and re-signs all files with the current key. It returns the run with its next
-// renewal time set. After an error it still returns the run, with the renewal due immediately.
+// Renew keeps a run's files from expiring, and signs their references with the current key. It returns the run with an attribute that says
+// when to renew next. The run is valid even after an error, and the attribute then says "now".
 func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.File) (_ *event.Event, err error) {
 	if s.Claims == nil {
 		return run, nil
@@ -67,9 +67,9 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 // maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
-// ForHistory tells the run's history which files to delete if the run is erased. It lists the files that only this run needs, even those
-// with signed URLs. Other files are only counted: all files of an unfinished run, shared files, and the run's output (passedOn, which may
-// be nil), which another flow may still need.
+// ForHistory lists the files to delete if the run is later erased from history, even those that have signed URLs. Files that may still be
+// needed are counted but not listed. These are shared files, the run's output (passedOn, which may be nil), and all files of an unfinished
+// run.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {

@@ -14,8 +14,8 @@ import (
 const (
 	// One process may reserve 1/freeShare of the store's free space.
 	freeShare = 3
-	// A namespace that has had no active run for aloneAfter may start one even if the store seems too full. Otherwise it could wait
-	// forever, since its earlier files are already deleted. And the run may need less space than estimated.
+	// A namespace that has had no active run for aloneAfter may start one even if the store seems too full. Waiting longer would not help,
+	// because none of its runs is about to free space. The run may also need less than we estimate.
 	aloneAfter = time.Minute
 	// A run that is expected to store fewer than smallNeed bytes starts without a reservation.
 	smallNeed = 1 << 20

@@ -188,8 +188,8 @@ func (s Store) fileOf(p event.Payload, contentType string) (*workflow.File, erro
 	return f, s.setClaim(f, claim)
 }
 
-// setClaim stores in f a signed reference to its data, plus the channel that owns the data. The owner is not always the run's current
-// channel, because runs move when their workflow is removed.
+// setClaim stores in f a signed reference to its data, and the channel that owns the data. The owner must be stored because a run can move
+// to another channel, as it does when its workflow is removed.
 func (s Store) setClaim(f *workflow.File, claim claimcheck.Claim) error {
 	header, err := s.Claims.Room().Header(claim)
 	if err == nil {

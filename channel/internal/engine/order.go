@@ -17,15 +17,18 @@ import (
 //	ns/c                        ... a4 b1 a3       b1 goes on, a3 and a4 go behind a2
 //	ns/c//<uid>/retry-ordered   c2 a2 c1 a1        a1 and c1 failed, and are due at some time
 //
-// Only the leader (the process that receives the channel's records) reads the side log, because the leader must know which keys
-// have a queue. Whenever the first event of a key is due, the leader scans the side log. It delivers the due event and the rest
-// of that key's queue, and appends all other events to the side log again.
+// Only one process, the leader, reads the side log. It is the process that receives the channel's records, because that process must know
+// which keys have a queue.
+//
+// When the first event of a key is due, the leader scans the side log, and delivers that key's queue. A log can only be consumed in order,
+// so the scan gets past the other events by appending them to the side log again.
 //
 // A new leader first scans the side log to rebuild the queues. It delivers no event with a key until then.
 type order struct {
 	main    *runner // reads the channel's log, or one partition of it
 	purpose string  // the last part of the side log's name
-	// leader is the subscription to the channel's own log, if that subscription implements backend.Leader.
+	// leader tells us whether this process is the leader. It is our subscription to the channel's log, or nil if that subscription is
+	// closed or does not implement backend.Leader.
 	leader atomic.Pointer[backend.Leader]
 	side   atomic.Pointer[runner] // reads the side log
 	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
@@ -61,14 +64,14 @@ const (
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// After a scan of the side log, the reader pauses readRest times as long as it spent requeueing records. It assumes that each record
-	// took at least minReadCost.
+	// A scan of the side log rewrites every record that it cannot deliver yet, which is costly. So the reader pauses after each scan, for
+	// up to readRest times as long as the rewriting took. Each rewritten record counts as at least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
-	// A scan that requeues fewer than maxRequeued records per delivered event spends its time mostly on calling the step. Its duration
-	// therefore does not lengthen the pause after it, which would stall a busy key.
+	// Time spent calling the step must not lengthen the pause between side log scans, or a busy key would stall. So a scan's measured
+	// duration counts only if the scan mostly rewrote records: at least maxRequeued for each event that it delivered.
 	maxRequeued = 32
-	// keyPoll is how often an event in the main log checks on a side log event with the same key that it waits for, or vice versa.
+	// keyPoll is the poll interval of an event that waits in memory for another event with the same key.
 	keyPoll = 20 * time.Millisecond
 )
 

@@ -13,13 +13,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
-// A new event must not overtake older events with the same key. In two cases, the side log holds an older event that is missing from
-// the leader's in-memory queues:
+// A new event must not overtake older events with the same key. In two cases, the side log holds an older event that is missing from the
+// leader's in-memory queues:
 //
-//   - Another process has redriven a dead letter into the side log. So the leader looks for new records there before it delivers an
-//     event. A look up to letters.RedriveNotice before the event arrived is enough, because a redrive waits that long before it returns.
-//   - The key's last queued event was delivered, but its ack was lost. It would be redelivered after newer events from the channel's
-//     log. So the key's next event waits until the broker has processed that ack.
+//   - Another process has redriven a dead letter into the side log. So the leader checks the side log for new records before it delivers an
+//     event. It need not check for every event: a redrive waits for letters.RedriveNotice before it reports success, so one check covers
+//     all events that arrive within that time.
+//   - The key's last queued event was delivered, but its ack was lost. It would be redelivered after newer events from the channel's log.
+//     So the key's next event waits until the broker has processed that ack.
 
 // maxAckWait is how long a key's next event waits for a reachable broker to process the previous ack. Without a limit, a record that
 // the broker never removes would block its key forever.
@@ -72,8 +73,8 @@ func (o *order) browse(ctx context.Context, after backend.Position, show func(*b
 	return nil
 }
 
-// findRedriven adds dead letters that were redriven into the side log to their keys' queues. It is sure to find those whose redrive had
-// finished by the given time. It returns false if it cannot read the log.
+// findRedriven searches the side log for redriven dead letters, and adds each to its key's queue. It may miss a letter whose redrive
+// finished after the given time. It returns false if it cannot read the log.
 func (o *order) findRedriven(ctx context.Context, l *keyQueues, by time.Time) bool {
 	s, since := &l.side, by.Add(-letters.RedriveNotice)
 	if s.hasLookedSince(since) {

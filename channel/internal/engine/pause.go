@@ -59,7 +59,8 @@ func (eng *Engine) pauseFull(uid string, why *letters.DeadLettersError) error {
 	return err
 }
 
-// pausedPollInterval is how often a task rechecks a paused step if the event cannot be stored in that step's log.
+// An event that reaches a paused step normally waits in that step's log. If it is too large for the log, it waits in memory, and checks
+// every pausedPollInterval whether the step has resumed.
 const pausedPollInterval = 10 * time.Second
 
 // atPausedStep handles an event that has reached the paused step s, without calling s.
@@ -74,7 +75,8 @@ func (t *task) atPausedStep(s *flow.Step) Outcome {
 	return Outcome{Verdict: MustBeStored}
 }
 
-// endPaused ends a task whose first step is paused. It tries to save any failed attempts in a side log.
+// endPaused ends a task because its step is paused. Normally the record just stays unacked. But that would lose the count of failed
+// attempts, so an event that has any is moved to a side log together with that count, if possible.
 func (t *task) endPaused(s *flow.Step) flow.Ending {
 	if !t.at.Tried.None() && t.in.movable(&t.at) && t.storeWaiting(s, time.Until(t.at.Tried.NotBefore)) == nil {
 		return flow.SetAside

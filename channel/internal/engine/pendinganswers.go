@@ -17,8 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// While the payload store is down, answers for callers wait in a side log. If they waited in memory, they would fill the window
-// of unacked records and stall the flow, and a restart would call the steps again.
+// When a sender waits for a flow's answer, we write that answer to the payload store. While the store is down, these "pending answers" wait
+// in a side log. If they waited in memory, they would use up the in-flight slots and stall the flow, and a restart would call the steps
+// again.
 
 // answerPause is the time between two attempts to store pending answers.
 const answerPause = 3 * time.Second
@@ -80,7 +81,8 @@ func (r *runner) answerWaits(err error) bool {
 	return false
 }
 
-// storeAnswer writes the caller's answer to the payload store or, failing that, to a side log. It is retried on error.
+// storeAnswer saves the flow's answer for the sender that is waiting for it. It writes to the payload store, or to a side log if the store
+// is down. After an error, the task calls it again.
 func (an *answerer) storeAnswer() error {
 	r, o := an.r, an.owed
 	// Store large data first. It does not fit in a record, and storing it may take longer than putAnswer's timeout.
@@ -103,7 +105,8 @@ func (an *answerer) storeAnswer() error {
 	return r.publishPending(rec)
 }
 
-// publishPending appends rec to the step's side log of pending answers. If the step was removed, the flow's last step takes its place.
+// publishPending appends rec to the step's side log of pending answers. If the step was removed from its flow, rec goes to the side log of
+// the flow's last step.
 func (r *runner) publishPending(rec *backend.Record) error {
 	v := r.eng.Tables.Hold()
 	defer v.Release()
@@ -142,12 +145,13 @@ func (t *task) storePending() {
 	}
 }
 
-// The side log record of a waiting answer is not a CloudEvent. It holds a pendingNote as JSON, plus the answer event, if any. The
-// pendingNote says who gets the answer, so it must be signed. We reuse the signed retry progress header for that, and set its due time far
-// in the future, so that older releases (stored format 5) never process the record.
+// The record of a pending answer is not a CloudEvent. It holds a pendingNote as JSON, plus the answer event, if any.
+//
+// The record must be signed, because it says who gets the answer. The header that holds retry progress is already signed, so we reuse it.
+// That header also has a due time. We set it far in the future, so that older releases (stored format 5) never process the record.
 
-// PendingAnswersPurpose names the side log of answers that wait for the payload store. The prefix "retry-later" makes older
-// releases preserve that log, as they do for delayed events.
+// PendingAnswersPurpose names the side log that buffers flows' answers while the payload store is down. The name starts with "retry-later"
+// so that older releases mistake it for a log of delayed events, and keep it.
 const PendingAnswersPurpose = "retry-later-answers"
 
 const pendingHeader = "sidestep-pending-answer"
@@ -161,7 +165,7 @@ type pendingNote struct {
 
 func IsPendingAnswer(rec *backend.Record) bool { return flow.HeaderValue(rec, pendingHeader) != "" }
 
-// encodePendingAnswer returns the record of an answer. Large data has to be in the payload store already.
+// encodePendingAnswer encodes a flow's answer as a side log record. Any large data must already be in the payload store.
 func encodePendingAnswer(ctx context.Context, codec *payload.Codec, o *callers.Owed) (*backend.Record, error) {
 	text, err := json.Marshal(pendingNote{Namespace: o.Caller.Namespace, Caller: o.Caller.ID, Log: o.Channel.LogName(), Failure: o.Answer.Failure})
 	if err != nil {
@@ -202,8 +206,8 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 	return o, err
 }
 
-// pendingSignedAs returns a dummy event that represents rec when rec is signed. Every real event has a source and the dummy has none, so a
-// real event's signature can never pass for the dummy's.
+// pendingSignedAs returns a dummy event whose ID is the hash of rec's data. We sign the dummy in place of rec, because the Signer needs an
+// event. Unlike any real event, the dummy has no source, so a signature copied from a real event never matches.
 func pendingSignedAs(rec *backend.Record) *event.Event {
 	return &event.Event{ID: fmt.Sprintf("%x", sha256.Sum256(rec.Data))}
 }

@@ -24,7 +24,8 @@ type Pods interface {
 // PodPlanner is an optional interface of Pods. The engine streams answers from step to step only if no pod can run those steps together.
 // PodPlanner lets it ask in advance; otherwise it assumes that such a pod exists.
 type PodPlanner interface {
-	// Holds reports whether a pod may be available to run the first steps of c. For the timeout, see PodRun.AttemptTimeout.
+	// Holds reports whether a pod may be available to run the first steps of c. attemptTimeout applies to steps with no timeout of their
+	// own.
 	Holds(c *flow.Chain, attemptTimeout time.Duration) bool
 }
 
@@ -67,7 +68,8 @@ const (
 	NotRun PodOutcome = iota
 	// PodCompleted means that PodResult.Ran steps succeeded. PodResult.Event is the last answer; if it is nil, the chain has ended.
 	PodCompleted
-	// PodSpilled means that the pod ran PodResult.Ran steps, and stopped at the next one. If Ran is 0, the first step failed.
+	// PodSpilled means that the pod stopped partway through the chain, for PodResult.Reason. PodResult.Ran says how many steps succeeded.
+	// If that is 0, the first step failed.
 	PodSpilled
 	// PodLost means that the pod's response is missing or incomplete. Some steps may have run.
 	PodLost
@@ -80,14 +82,15 @@ type PodResult struct {
 	Pod, PodName string
 	// Ran is the number of steps that succeeded.
 	Ran int
-	// Order is set if the pod chose its steps by Trigger filters (Chain.Followers). It lists those that ran, then any that it stopped at.
+	// Order lists the steps that ran, followed by the step at which the pod stopped early, if any. It is set only if the route was not
+	// known in advance, because the pod matched answers against Trigger filters itself (see Chain.Followers).
 	Order []*flow.Subscription
 	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
 	Event *event.Event
 	// Discarded means that the last step answered with a body that is not a CloudEvent, which was dropped.
 	Discarded bool
-	// Entered is the last step's input. It becomes the dead letter if the answer cannot be sent to an external reply address. It may be nil
-	// unless the step has both such an address and a dead letter sink.
+	// Entered is the last step's input. It becomes the dead letter if the step's answer cannot be delivered. So it is required only if the
+	// step has both an external reply address and a dead letter sink. Otherwise it may be nil.
 	Entered *event.Event
 	// Took holds the duration of each step that was called, including a failed one.
 	Took []time.Duration
@@ -137,8 +140,8 @@ func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	return n
 }
 
-// riskLeft returns how much longer the chain may run before its event must be stored (see Tuning.CheckpointAfter). Data transfer
-// time does not count, because storing the event would transfer the data too.
+// riskLeft returns how much longer the event may pass from step to step before it must be stored (see Tuning.CheckpointAfter). ch.Started
+// is adjusted to leave out time spent transferring data, because storing the event would take that time too.
 func (ch *chainState) riskLeft() time.Duration {
 	return ch.r.eng.CheckpointAfter() - time.Since(ch.Started)
 }
@@ -195,7 +198,8 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 
 var errNoPod = errors.New("no pod took the event")
 
-// endOffer ends a leftover trace span. runInPod leaves its span open if no step was called, so that a direct call can reuse it.
+// endOffer ends the trace span that runInPod left open, if any. When no pod takes the event, runInPod keeps its span for the direct call to
+// the step that normally follows. endOffer cleans up if that call never used it.
 func (snd *sender) endOffer() {
 	if o := snd.offered; o != nil {
 		snd.offered, o.hop.Took, o.hop.Result = nil, time.Since(o.hop.Start), &egress.Result{Err: errNoPod}
@@ -206,8 +210,8 @@ func (snd *sender) endOffer() {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod restores the Context on an event that a pod returned. It also removes the download URL of the flow's original payload, which a
-// step may have echoed and which must not be stored.
+// fromPod cleans up an event that a pod returned. It reattaches the run's state (flow.Context), which steps do not see. It also removes the
+// download URL of the flow's original payload: a step may have echoed that URL, and it must not be stored.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {
 		return nil
@@ -239,7 +243,7 @@ func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
 	return AnsweredWith(res.Event).At(c[res.Ran-1], t.at.lastInPod(c, res, t.at.Steps))
 }
 
-// lastInPod returns the event's Position as it entered the last step that the pod ran.
+// lastInPod reconstructs the input of the last step that the pod ran. If the pod did not return that input, the event is a placeholder.
 func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Position {
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }

@@ -96,7 +96,8 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		// Another dispatcher routed the event here according to the event's own flow version. Store that version rather than ours.
+		// The event comes from another dispatcher, and already follows a certain version of the flow. That version brought it to this
+		// channel, so store it in the record rather than our current version.
 		steps = order
 	}
 	entering, err := payload.EnterFlow(c, e)
@@ -138,7 +139,7 @@ func (eng *Engine) acceptIn(
 			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // delete the payload: without subscriptions, the record is not kept
 		}
 	case backend.Transient(err):
-		// The record may have been stored without a confirmation, so keep the payload even if all retries fail.
+		// Retry. Do not delete the event's payload even if all retries fail: a write may have succeeded without our knowing.
 		err = eng.publishAgain(ctx, c, &r, err)
 	case Refused(err):
 		giveUp()
@@ -233,16 +234,16 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the deduplication key for a record that the task publishes for step s. One input record can lead to several records for the
-// same step. The cases below give each of them a different key.
+// dedup returns the deduplication key for a record that the task publishes for step s. The key is based on the task's input record. If one
+// input produces several records for s, each needs its own key, or the backend would drop all but the first.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
 		uid = in.trigger + "/" + uid // add the Trigger, because two Triggers that share a record may both answer to the same step
 	}
 	if s.Part.Parallel && !in.r.sideLog {
-		// Add the filter's UID. All filters of a Parallel read the same record, and after a flow edit two of them may forward it to the
-		// same step. The second write must not be dropped as a duplicate.
+		// Each branch of a Parallel starts with a filter, and all filters read the same record. After a flow edit, two of them may forward
+		// it to the same step. Add the filter's UID, so that the second write is not dropped as a duplicate.
 		if own := in.r.eng.Tables.Current().Step(in.r.uid); own != nil && own.Part.Filter && own.Part.Flow == s.Part.Flow && own.Part.Number != s.Part.Number {
 			uid = own.UID + "/" + uid
 		}
@@ -258,9 +259,11 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the deduplication key for the result of processing rec. If rec is redelivered, the key is the same, so the backend drops
-// the second result. But the key also includes the name of the result's payload. A second result with a new payload must not be dropped,
-// because the first result's payload will be deleted.
+// dedup returns the deduplication key for the output record that results from rec. If rec is redelivered and processed again, the key is
+// the same, so the backend drops the second output.
+//
+// The exception is a second output whose data is in a new payload store object. That output must be kept, because the first output's object
+// will be deleted. So the key includes the object's name.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -293,7 +296,8 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered gives a task's final status after it has published its event, by destination. Here ToStep means a nested flow.
+// delivered maps the destination to which a task has published its event to the task's final status. ToStep appears because a step can be a
+// nested flow, which is called by publishing to it.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published converts err, the result of publishing the task's event to c, into an Outcome.
@@ -342,8 +346,8 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor is like publish, but also tells the Observer which Triggers the event is for. "full" is the result of the caller's capacity
-// check. If it is an error, the publish fails with that error, and the Observer sees the failure.
+// publishFor is like publish, but also tells the Observer which Triggers the event is for. If c has no capacity, pass that error as the
+// argument "full". publishFor then stores nothing, and only reports and returns the error.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)

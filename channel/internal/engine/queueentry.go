@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// enterKeyQueue keeps the event from overtaking earlier events with the same key. If any are waiting, it queues the event in the side log
-// or leaves it for redelivery, which ends the task. It returns ended=false if the event may be delivered now.
+// enterKeyQueue keeps the event from overtaking earlier events with the same key. It returns ended=false if the event may be delivered now.
+// Otherwise the task is over: the event was queued in the side log behind the earlier events, or was left for redelivery.
 func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
@@ -70,9 +70,9 @@ func (t *task) letsQueueDrain(l *keyQueues) bool {
 	if !exists || queue.due != 0 && queue.due != neverDue {
 		return false // the wait for a retry can be long
 	}
-	// Normally the event stops waiting in memory when in-flight slots run short (holdsUp). But it keeps waiting if scanning the side log is
-	// the bottleneck, rather than the step. Each event stored between requeued events costs another scan, so a busy key would fall ever
-	// further behind.
+	// If in-flight slots run short (holdsUp), the event normally goes to the side log after all. Avoid that while the queue is slow because
+	// of scanning the side log, rather than because of the step. A scan rewrites the queued events, and each new event that lands between
+	// them costs another scan. A busy key would fall further and further behind.
 	side := t.r.order.side.Load()
 	unread := queue.due == 0 && side != nil && side.inFlight.Load() == 0
 	return unread || queue.seeking != 0 || time.Now().UnixNano() < queue.closedUntil || !t.in.holdsUp()

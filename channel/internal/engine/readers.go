@@ -15,10 +15,10 @@ import (
 //	ns/c                --> runner                 <--> ns/c//<uid>/retry-ordered
 //	ns/c//partition/1   --> runner.partitions[0]   <--> ns/c//<uid>/retry-1-ordered
 //
-// Events without an ordering key wait in the ordinary side logs, which all partitions share.
+// Events without an ordering key wait in the same retry side logs as on an unordered channel. All partitions share those logs.
 
-// A subscription's in-flight limit is divided by its number of partitions. maxWindowShares caps that divisor for ordered channels, because
-// with many partitions, other processes should be reading most of them.
+// A subscription's in-flight limit is split evenly among its partitions. On an ordered channel with many partitions, a process usually
+// reads only a few of them, and would leave most of its limit unused. So there each partition gets at least 1/maxWindowShares of it.
 const maxWindowShares = 4
 
 // newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
@@ -89,8 +89,8 @@ func (eng *Engine) ReadSides(names ...string) {
 
 // startSide starts the runner of a side log of waiting events, if none is running. It ignores other logs. eng.mu must be held.
 func (r *runner) startSide(purpose string) {
-	// A join has two side logs, an inbox and a journal, and finding either one starts the inbox reader. The journal can exist alone,
-	// because a move to another backend does not recreate an empty inbox.
+	// A join has two side logs: an inbox for arriving events, and a journal of waiting events. Start the inbox reader if we find either.
+	// There may be only a journal, because an empty inbox is not recreated when the logs move to another backend.
 	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal {
 		r.startInbox()
 		return

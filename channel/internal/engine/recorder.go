@@ -39,8 +39,8 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt records in the run history that e has reached step s. It records nothing while the task works for a subsystem such as a join (a
-// Detour), because e may then be only a message to a run that is already waiting.
+// noteAt records in the run history that e has reached step s. It records nothing while the task is busy with a join or similar work
+// (Detour is set). In that case e may not be the step's input at all, but a message for a run that already waits there.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)

@@ -13,14 +13,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A large answer can be streamed to the next step while it is still arriving (egress.Stream). This "early attempt" is transparent
-// to the task, which routes the answer as usual once it is complete.
+// A large answer can be streamed to the next step while it is still arriving (egress.Stream). We call that an "early attempt". Once the
+// answer is complete, the task routes it as usual. If it does go to that step, the task uses the early attempt, and otherwise aborts it.
 //
 //	attempt at step 1 ------------------------+--> route -> to step 2? --yes--> finish: the attempt at step 2
 //	   '-- Offer --> early attempt at step 2 ...............     '------no---> abort: step 2 never has a whole event
 //
-// We keep no copy of a streamed answer that is too large for memory. If a retry or a dead letter needs that answer later, the steps run
-// again from the stored record, and this time every answer is kept: see InputNotKept in route.go.
+// If a streamed answer is too large for memory, we keep no copy. But the next step may fail, and we then need that answer for a retry or a
+// dead letter. To get it back, the task starts over from its stored record, and this time keeps every answer (see InputNotKept).
 //
 // If the next step cannot accept a stream, the answer is buffered on disk and then treated like an answer in memory.
 
@@ -40,7 +40,7 @@ type relay struct {
 	early *earlyAttempt // the attempt to which this step's answer is being streamed; usually nil
 }
 
-// earlyAttempt is an attempt that started while its input was still arriving.
+// earlyAttempt is a call to a step that starts while the previous step's answer is still arriving, and streams that answer as its body.
 type earlyAttempt struct {
 	relay // streams this attempt's own answer onward
 
@@ -126,12 +126,12 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether the previous step's answer is already being streamed to s. If so, there is no need to check whether the answer must
-// be stored first, because Offer has done that.
+// began reports whether the previous step's answer is already being streamed to s. If so, the answer need not be stored before s gets it:
+// we checked that before starting the stream.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
-// leadsTo reports whether the previous answer is already being streamed to s, and that call can serve as the task's attempt at s. It cannot
-// if the step's address or flow has changed since the call began.
+// leadsTo reports whether a streaming call to s is already under way, so that the task can use it rather than make a new call. It returns
+// false if the step's address or flow has changed since streaming began.
 func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	if !l.began(s) || at.Leg != flow.ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false

@@ -15,15 +15,17 @@ import (
 )
 
 // This file keeps an event that is posted twice from running twice. That applies if the channel sets Deduplicate, or if both requests have
-// the same Sidestep-Token header. Both copies are stored, each with a Reservation for the same name (see names.go). The request handler
-// checks the reservation to tell the sender about a duplicate. The task checks it to discard the duplicate.
+// the same Sidestep-Token header.
+//
+// Both copies are stored. Each tries to reserve the same name, derived from the event's source and id, and only one succeeds (see
+// names.go). The other copy is the duplicate: the request handler tells its sender so, and its task discards it.
 
 // Repeat describes a duplicate of an event that was already accepted. A duplicate starts no run.
 type Repeat struct {
 	// Caller is the client that receives the original run's answer. It is zero if that run has no caller.
 	Caller flow.Caller
-	// Same means that the duplicate's sender may see the original's answer. Event ids can be guessed, so the two requests must also have
-	// the same Sidestep-Token header, or the same data and sender.
+	// Same is true if both requests had the same Sidestep-Token header, or the same data and sender. Only then may the duplicate's sender
+	// see the original's answer. A matching event id is not enough, because ids can be guessed.
 	Same bool
 	// At is when the original event was accepted.
 	At time.Time
@@ -83,8 +85,8 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
 		run.Caller.Named = run.Caller.ID != "" // store the answer, so that a duplicate request can fetch it
 	case run.Caller.Named:
-		// The client sent its own token, so deduplicate by that. While the payload store is down, the event may run unchecked (Optional).
-		// The exception is a flow with a join, whose branches must all agree on whether the event is a duplicate.
+		// The client sent a Sidestep-Token header, so deduplicate by that. Optional skips the duplicate check while the payload store is
+		// down. A flow with a join must never skip it, because its branches could then disagree on whether the event is a duplicate.
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if reservation != nil {
@@ -124,7 +126,8 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 	}
 }
 
-// PublishOnce stores e in c as a new run, which is discarded if another run has reserved the same name. It sets reservation.Entry.
+// PublishOnce stores e in c as a new run, with reservation.Name as its deduplication key. If another run already has that key, e is later
+// discarded as a duplicate. PublishOnce sets reservation.Entry to the new run's ID.
 func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) error {
 	if err := eng.Capacity(c); err != nil {
 		return err

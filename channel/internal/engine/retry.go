@@ -22,11 +22,11 @@ import (
 //	afterConflict  waits, without counting, while the target is still processing an earlier attempt
 //	maxAttempts    returns the attempt limit; any new limit belongs there
 //
-// egress/backoff.go computes the pauses from the delivery spec, and decides which responses are retryable.
+// The pauses between attempts, and which responses are retryable, come from egress/backoff.go.
 //
-// For a period of maxUncounted, refusals by a busy target do not count as attempts. After that they do, so that an event still
-// reaches the dead letter sink if the target never accepts it. A target that answers no requests at all is down rather than busy,
-// and every attempt counts (see busyNotGone in egress/limiter.go). Waiting for a slot in our own queue never counts.
+// When a busy target refuses a call, that does not use up an attempt. This grace ends after maxUncounted, so that an event that is always
+// refused still reaches the dead letter sink. There is no grace for a target that answers no requests at all: it is down, not busy. Waiting
+// in our own queue for the target never uses up an attempt.
 const (
 	maxUncounted      = 10 * time.Minute
 	uncountedPause    = 100 * time.Millisecond
@@ -177,7 +177,8 @@ func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	return true
 }
 
-// pauseUncounted returns the backoff for failures that are exempt from the retry limit: half as long as they have lasted, within bounds.
+// pauseUncounted returns the pause after a failure that does not count against the retry limit, such as a refusal by a busy target. The
+// pause is half the time for which the attempts have been failing, within fixed bounds.
 func pauseUncounted(p *egress.Policy, since, retryAfter time.Duration) time.Duration {
 	pause := min(max(since/2, uncountedPause), maxUncountedPause)
 	if p.RetryAfterMax != nil {

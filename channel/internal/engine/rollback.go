@@ -28,8 +28,8 @@ import (
 //	<log>//<uid>/dead-letters                                --> a file
 //	<log>//<uid>/delivered-…                                 --> removed
 type Rollback struct {
-	// Log finds or creates the ordinary log for the waiting events of subscription uid. It returns nil if the subscription no
-	// longer exists, and the events are then left in place.
+	// Log finds or creates the channel to which the waiting events of subscription uid are moved. The last argument is true for events that
+	// the step has already answered. Log returns nil if the subscription no longer exists, and the events are then left in place.
 	Log func(ctx context.Context, log, uid string, answers bool) (*flow.Channel, error)
 	// Letters, if not nil, receives a copy of the kept dead letters as JSON CloudEvents, one per line.
 	Letters io.Writer
@@ -166,7 +166,7 @@ func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, ui
 	return eng.Codec.Encode(ctx, to, e, eng.Signer.Header(e, sub.UID, &former))
 }
 
-// checkJoinEmpty returns an error unless a side log of a join is empty: releases without joins would lose its parts.
+// checkJoinEmpty returns an error if the named side log of a join still has records. An older release without joins would lose them.
 func (eng *Engine) checkJoinEmpty(ctx context.Context, name, uid string) error {
 	lag, err := eng.Backend.Lag(ctx, name, uid)
 	if err != nil || lag.Records == 0 {

@@ -117,8 +117,8 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	return action{}
 }
 
-// arrive updates the task with the step, event and retry state that o reports, if any. If o is the result of an earlier call, the flow may
-// have been edited since, so arrive returns the step and outcome that apply now.
+// arrive copies the step, event and retry state from o into the task, where o has them. It returns the step and outcome to continue with.
+// If the step was called some time ago (o.Earlier), both are adjusted for any flow edits made since.
 func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	at := &t.at
 	if o.Position.Event != nil {
@@ -166,11 +166,12 @@ func (t *task) begin() {
 	}
 }
 
-// followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
+// followEdit handles an outcome that arrives long after s was called, such as an answer by callback. The flow may have been edited
+// meanwhile, so followEdit finds the step that now corresponds to s. It returns the step and outcome to continue with.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	// Try to load the flow's old versions, but go on if that fails. For an answer, the routing code loads them again later. For a failed
-	// call, they are not worth waiting for.
+	// Load the flow's old versions, but do not wait if the payload store is down. If the step answered, seekRoute tries again before it
+	// routes the answer. If the step failed, we can do without them.
 	t.recallVersions(s, way)
 	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
 		return s, o // change nothing here, because afterAnswer reroutes this answer
@@ -204,8 +205,8 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return now, o
 }
 
-// afterAnswer routes the answer of s to a join, outer flow, caller or reply address. The answer may be nil. Set "earlier" if s was called
-// some time ago, so that the flow may have been edited since.
+// afterAnswer routes the answer of s, which may be nil, to a join, an outer flow, a waiting sender or the reply address. Pass earlier=true
+// if s was called some time ago, because the flow may have been edited since.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
 	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
@@ -306,8 +307,8 @@ func (at *LegState) toReply(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// afterFailure turns the input of s into a dead letter. It first reports the failure to the event's join or, if there is no join,
-// to the event's caller.
+// afterFailure turns the input of s into a dead letter. It first reports the failure to whoever waits for the result. That is the join if
+// the event is in one of a join's branches, and otherwise the event's sender.
 func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 	eng, at := t.r.eng, &t.at
 	if at.inputUnknown && (s.DeadLetter != nil || eng.Letters.Keeps(s.Channel)) || egress.Passed(at.Event) {
@@ -328,7 +329,8 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 // setEvent replaces the current event with e, which must differ from it only in its Context.
 func (t *task) setEvent(e *event.Event) { t.at.Event = e }
 
-// keepBranchNumber records the current branch number in the event, before a change to the Parallel gives the branch another number.
+// keepBranchNumber is called when an edit of a Parallel moves the event to a branch with another number. It saves the original branch
+// number in the event.
 func (t *task) keepBranchNumber(s *flow.Step) {
 	way := flow.WayOf(t.at.Event).Leaving(s)
 	if t.at.Event = way.On(t.at.Event); s.Part.Filter {
@@ -342,8 +344,8 @@ func (at *LegState) pause(stays bool) action {
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns what to do with the event after it has waited in a side log. If the task was about to store the event for its step
-// (ToSpill), the side log has done that job, so the step is called next.
+// legInSideLog returns the stage at which delivery resumes after the event has waited in a side log. That is the current stage, except for
+// ToSpill (store the event, then call the step). The event is already stored by then, so only the call remains.
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

@@ -28,7 +28,7 @@ const fetchBuffer = 256 << 10
 // recordOverhead is the memory that a record in flight needs besides its own bytes.
 const recordOverhead = 4 << 10
 
-// sideBuffer is the fetch buffer of a side log, most of whose records are not due yet.
+// sideBuffer is how many bytes to prefetch from a side log. It is small, because most records there are not due yet.
 const sideBuffer = 64 << 10
 
 // maxHold is how long a runner may keep a record in memory until it is due. On some backends, holding a record costs heartbeats.
@@ -251,7 +251,8 @@ func (r *runner) receive() error {
 			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			// A running task has taken this record. That task already counts as in flight, so release the slot that we reserved.
+			// A task, here or in another process, began delivering this event before it was stored, and now has the record. No new task is
+			// needed, so free the slot.
 			<-r.slots
 			continue
 		}
@@ -280,8 +281,7 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 const sharePause = 10 * time.Millisecond
 
 // charge acquires n bytes of the memory budget. A subscription that already uses more memory than is still free must wait, so that one
-// hanging step cannot starve the others. An ordered side log may always have one record in flight, even over budget. Otherwise later events
-// with that record's key could take all the memory, and wait for the record forever.
+// hanging step cannot starve the others.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {
@@ -293,6 +293,8 @@ func (r *runner) charge(n int64) error {
 	}
 	for !r.eng.Budget.TryAcquire(n) {
 		if r.inFlight.Load() == 0 {
+			// An ordered side log may always have one record in flight, even over budget. Otherwise later events with the same key
+			// could take all the memory while they wait for this record, and deadlock.
 			r.eng.Budget.Force(n)
 			return nil
 		}
@@ -389,7 +391,8 @@ func (r *runner) tooManyStuck() bool { return r.stuck.Load() >= int64(max(1, cap
 // errWindowFull means that no window slot became free in time.
 var errWindowFull = errors.New("the window is full")
 
-// admit acquires a window slot. It also blocks while stuck tasks fill a quarter of the window, as new tasks would get stuck too.
+// admit waits for a free in-flight slot, and takes it. It also waits while a quarter of the slots hold tasks that are stuck on a failing
+// backend or dead letter sink, because new tasks would get stuck too.
 func (r *runner) admit() error { return r.admitBefore(nil) }
 
 // admitBefore is like admit, but returns errWindowFull if tick fires first.

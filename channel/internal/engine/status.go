@@ -25,8 +25,8 @@ type Status struct {
 	Waiting int64
 	// Later is the number of events scheduled for later delivery. They are not in Backlog.
 	Later int64
-	// Unanswered counts the runs that wait for a late answer from the step, and Unjoined counts the runs that wait in its join.
-	// They are not in Backlog, and are 0 unless this process leads the join.
+	// Unanswered counts the runs that wait for the step to answer by callback. Unjoined counts the runs that wait in the step's join for
+	// other events. Backlog includes neither. Only the leader process sets these fields.
 	Unanswered, Unjoined int64
 	// Limited counts the runs that wait for a per-key rate or concurrency limit. Backlog does not include them. Only the leader process
 	// sets this field.
@@ -229,8 +229,8 @@ func (eng *Engine) busy() map[string]*busyStep {
 	return all
 }
 
-// busy adds the in-flight attempts to s, and corrects Unsettled.Oldest. The backend only knows when a record was last stored,
-// which understates the age of a retried event.
+// busy adds this process's in-flight calls to s. It also corrects the time of the oldest unfinished event. The backend's value can be too
+// recent, because an event is stored anew when it waits for a retry.
 func (s *Status) busy(b *busyStep, oldest time.Time) {
 	if b != nil {
 		s.Attempts, s.Since, s.Until, s.Passed, s.Arrived = b.attempts, b.since, b.until, b.passed, b.arrived

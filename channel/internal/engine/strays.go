@@ -14,12 +14,13 @@ import (
 )
 
 // When an ordered Sequence is edited, a stored event may be in the wrong step's log, and have to move. We call such an event a stray.
-// Moving strays must not reorder a key's events, of which the oldest are in the logs of the latest steps. Three rules ensure that:
+// Moving strays must not reorder the events of a key. The further along the Sequence an event is, the older it is. Hence three rules:
 //
-//   - An event waits while a later step's log has a stray with the same key. So the oldest events move first, and logs cannot deadlock.
+//   - An event waits while a later step's log has a stray with the same key, so the oldest events move first. This cannot deadlock, because
+//     each step waits only for later steps.
 //   - A stray is appended to the log of its new step. If that is the first step, the stray is delivered before newly posted events.
-//   - A newly posted event also waits for the strays in the first log, and for events that still follow an old flow version,
-//     whose steps may be in a different order.
+//   - A newly posted event also waits for events that still follow an old flow version. They may visit the steps in a different order, so
+//     the new event could overtake them.
 //
 // Each log may be consumed by a different process, so a process has to read the other logs to find strays. It reads them once after startup
 // or an edit, and repeatedly while events wait for strays.
@@ -27,14 +28,14 @@ import (
 // aheadHeader marks a record that was moved back to its Sequence's first log because the flow was edited.
 const aheadHeader = "sidestep-ahead"
 
-// These bound how long an event pauses after a flow edit, to let older events with its key go first. That works only if the event waits in
-// the side log. So the minimum exceeds ShortWait: shorter pauses may be spent in memory.
+// After a flow edit, an event may have to pause so that older events with its key can go first. These bound that pause. The event must
+// spend the pause in the side log, not in memory, and only a pause longer than ShortWait is sure to put it there.
 const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
 )
 
-// strays caches the result of findStrays, the search for events that were stored before a flow edit and may have to move.
+// strays caches which keys have stray events: events that a flow edit may have left in the wrong step's log. See findStrays.
 type strays struct {
 	none atomic.Uint64 // the configuration version (table epoch) in which no stray events were found
 
@@ -46,8 +47,8 @@ type strays struct {
 
 func hashOfKey(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
 
-// isAhead reports whether r must be delivered before newly posted events. A record gets this priority when a flow edit moves it back to
-// its Sequence's first log.
+// isAhead reports whether a flow edit moved r back to its Sequence's first log. Such a record is older than the newly posted events in that
+// log, so it must be delivered ahead of them.
 func isAhead(r *backend.Record) bool {
 	if text, _, queued := strings.Cut(flow.HeaderValue(r, numberHeader), ";"); queued {
 		number, _ := strconv.ParseUint(text, 10, 64)
@@ -65,8 +66,8 @@ func inOrderedSequence(s *flow.Step) bool {
 	return s.Channel.Ordered && s.Part.Flow != "" && !s.Part.Parallel
 }
 
-// awaitStrays keeps a key's events in order after a flow edit. Older events with the same key may still have to move to another step's log,
-// and this event must wait until they have. The result is Undecided if it need not wait.
+// awaitStrays keeps a key's events in order after a flow edit. The edit may have left older events with the same key in the wrong step's
+// log. Until they have moved, awaitStrays tells the task to wait. Otherwise it returns the zero Outcome.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
 	o := t.r.order
 	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
@@ -96,8 +97,8 @@ func (t *task) awaitStrays(s *flow.Step) Outcome {
 	return Outcome{}
 }
 
-// findStrays searches the logs of the steps after s for events that were stored before a flow edit, and may have to move. It returns the
-// new value for strays.keys, which says what keys must wait for them. It returns nil if a log cannot be read.
+// findStrays searches the logs of the steps after s for events that a flow edit may have left in the wrong log. It returns the hashes of
+// their ordering keys (see strays.keys), or nil if a log cannot be read.
 func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	v, first, keys := t.r.eng.Tables.Current(), s.Part.Number == 0, map[uint32]bool{}
 	var steps []*flow.Step
@@ -134,8 +135,8 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
-// noteStray keeps a key's events in order when the flow is edited during a task. The task may have stored its event where the old flow sent
-// it, and the key's next event could overtake it there. So noteStray marks the key, which makes the next event check the logs first.
+// noteStray handles a flow edit that happened while the task ran. The task followed the old flow, so it may have stored its event in what
+// is now the wrong log. noteStray makes the next event with the same key check the logs first, so that it does not overtake this event.
 func (t *task) noteStray(ending flow.Ending) {
 	if t.view == nil {
 		return

@@ -26,10 +26,10 @@ import (
 //
 // For a long wait, the task stores its event in a side log and ends. A new task continues from there.
 //
-// A task pins the table (flow.View) for one attempt only, so that each retry of a step or a sink sees the latest configuration.
+// A task takes a fresh snapshot of the configuration (flow.View) for each attempt, so a retry sees the latest edits.
 //
-// Each leg returns an Outcome, from which route.go chooses the next leg. The work is split among these components. They only read
-// the LegState, and each uses only the components below it:
+// Each leg returns an Outcome, from which route.go chooses the next leg. A task delegates its work to the helper types listed here. A
+// helper may use those in lower rows, and must not modify the task's LegState:
 //
 //	sender      makes HTTP attempts                 queueEntry  preserves per-key ordering
 //	answerer    answers a waiting caller
@@ -187,7 +187,8 @@ func (t *task) releasePayloads(ending flow.Ending, acked bool) {
 	}
 }
 
-// retryWrite retries a write that must succeed before the ack. It returns the given ending, or GivenBack if the session ends first.
+// retryWrite retries a write that must succeed before the record is acked. On success, it returns its first argument. If the runner stops
+// or resubscribes first, it returns GivenBack, which leaves the record for redelivery.
 func (t *task) retryWrite(ending flow.Ending, write func() error) flow.Ending {
 	for pauses := 1; ending != flow.GivenBack && write() != nil; pauses++ {
 		if t.r.countStuck(t, true); !sleep.For(t.r.session, StuckPause(pauses, sideLogRetryInterval)) {
@@ -208,7 +209,7 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 	}
 	switch ending {
 	case flow.DeadLettered, flow.Kept, flow.Dropped:
-		// t.hops.hop is the task's last reported call or write, so it names the step at which the event failed.
+		// Attribute the failure to the step of the task's last call or write.
 		end.Cause, end.Channel, end.Subscription = letters.CauseOf(&t.at.failed.Result), t.hops.hop.Channel, t.hops.hop.Subscription
 		end.Event = t.at.Event
 	}

@@ -92,9 +92,10 @@ func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 // without an ack (flow.GivenBack).
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint registers a callback, mark, for cleanup that is safe only once the event's current state (or a later state) is stored. The
-// name identifies that state. The task retries the callback until it succeeds, and only then acks. The callback is dropped if the task goes
-// back to an earlier state, or if Checkpoint is called again.
+// Checkpoint schedules cleanup, such as deleting a run's files, that must wait until the event's current state or a later one is stored.
+// The name identifies the current state. Once it is stored, the task calls mark() until that succeeds, and only then acks.
+//
+// The cleanup is cancelled if the task goes back to an earlier state, or if Checkpoint is called again.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
@@ -107,7 +108,7 @@ func (t TaskWriter) Intent(s *flow.Step, key string, number int) *Intent {
 // Payloads returns the tracker of the payloads to delete after the record is acked.
 func (t TaskWriter) Payloads() *payload.Tracker { return &t.t.out.stored }
 
-// RecordFor encodes e for a side log of s. It also returns e updated to refer to the record's payload.
+// RecordFor encodes e for a side log of s. That may put e's data into the payload store, so it also returns the event as it was encoded.
 func (t TaskWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (rec backend.Record, _ *event.Event, err error) {
 	if e, err = t.t.out.rehome(s.Channel, e); err == nil {
 		rec, err = t.t.out.recordFor(s, e, headers...)
@@ -115,7 +116,7 @@ func (t TaskWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.H
 	return rec, e, err
 }
 
-// WaitingRecord encodes the current event and its attempts so far, so that a Job can later resume it at s.
+// WaitingRecord encodes the current event and its attempts so far. A new task can later resume delivery at s from that record (see Job).
 func (t TaskWriter) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Record, error) {
 	at := t.t.at
 	headers = append(append(headers, repliesLeftHeader(t.t.chain.RepliesLeft)...), sidelog.SinceHeader(sidelog.Since(t.t.in.rec, at.Event)))
@@ -147,7 +148,8 @@ type TaskReporter Task
 // Reporter returns the task's methods for reporting its work to the Observer and to history.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
-// Hop returns a report of an attempt to send e to dest, for the subsystem to fill in. The task's next attempt overwrites the report.
+// Hop returns a flow.Hop that describes an attempt to send e to dest. The caller adds the result. The task reuses the same struct for its
+// next attempt.
 func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return t.t.hops.call(s, leg, dest, e)
 }
@@ -164,7 +166,7 @@ func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 // Notes returns the recorder of the task's history, or nil if none is recorded.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined records in the run history that a branch's event has left the join at s.
+// Joined records in the run history that a branch's event has finished waiting in the join at s.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)
@@ -184,7 +186,7 @@ func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int)
 // Attempt is an in-flight call made by a subsystem. A task may have several at once, each on its own goroutine.
 type Attempt interface {
 	Hop() *flow.Hop
-	// Called is for subsystems that make the call without Send. They store the send time in the result: see egress.Request.Called.
+	// Called returns the variable that holds the call's start time, in Unix nanoseconds. A subsystem that does not use Send must set it.
 	Called() *atomic.Int64
 	// Send sends req in the same way as an ordinary step's request. link may be nil.
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result

@@ -9,10 +9,11 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Ingress checks the payload quota, but a step can get around it by turning a small event into a large answer. We cannot simply refuse the
-// answer: the call would be repeated or its result lost. Instead we throttle "producers", the steps that recently gave such answers. Their
-// events wait, and ingress refuses new ones. Only as a last resort does claimcheck refuse answers beyond the namespace's share of the
-// store.
+// Ingress checks the payload quota, but a step can still exceed it by turning a small event into a large answer. Refusing that answer would
+// repeat the call or lose its result, so package claimcheck does that only as a last resort.
+//
+// This file prevents such calls instead. A step that recently gave a large answer to a small event is a "producer". While its namespace is
+// far over quota, a producer's events wait, and ingress refuses new ones.
 const (
 	// Throttling starts when a namespace uses throttleQuotas times its payload quota.
 	throttleQuotas = 2
@@ -46,7 +47,8 @@ func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	return nil
 }
 
-// MayWaitForQuota reports whether the event may still be delayed for the payload quota. That ends quotaTimeout after it became due.
+// MayWaitForQuota reports whether the event may still be held back because its namespace is over the payload quota. It returns false once
+// the event has been ready for delivery for quotaTimeout.
 func (in Input) MayWaitForQuota() bool {
 	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaTimeout
 }
@@ -61,7 +63,8 @@ func (t *task) isThrottled(s *flow.Step) bool {
 	return true
 }
 
-// mayHoldPayloads reports whether the event's run may already have data in the payload store. Throttling it would delay freeing that data.
+// mayHoldPayloads reports whether the event's run may already have data in the payload store. Such a run is not throttled, because it has
+// to go on in order to free that space.
 func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	e, in := t.at.Event, t.in.view()
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {

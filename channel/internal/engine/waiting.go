@@ -20,7 +20,7 @@ import (
 //	 ^                            '------- in memory -------> await --+-- over ---> leg
 //	 |                                                                '-- fetching has ended ---> leave
 //
-// While a task waits for a step's rate limiter, it does not pin the table (flow.View). So it notices if the rate is edited.
+// A task that waits for a step's rate limiter releases its snapshot of the configuration (flow.View), so that it sees an edit of the rate.
 const (
 	// ShortWait is the longest that an event normally waits in memory. For a longer wait, it moves to a side log.
 	ShortWait = time.Second
@@ -68,8 +68,8 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 	return a
 }
 
-// beginsSleep reports whether a workflow run is starting a sleep that is too long to spend in memory. It looks at when the whole sleep
-// ends, because a long sleep may be split into several pauses, and the first may be short.
+// beginsSleep reports whether a workflow run is starting a sleep that is too long to spend in memory. It checks the run's wake-up time. The
+// length of the task's next pause would not tell, because a long sleep may be split into several pauses.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
@@ -186,8 +186,9 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that was waiting when its runner stopped fetching. Normally the record stays unacked, and delivery later starts from
-// scratch. But if the step is paused or must not run twice, leave saves the attempts so far, and any answer, in a side log.
+// leave ends a task that is waiting in memory when its runner stops. Normally it leaves the record unacked, so delivery later starts from
+// scratch. If the step is paused or must not run twice, we want to keep the progress. The event then goes to a side log, together with its
+// attempt count and any answer.
 func (t *task) leave(a action) flow.Ending {
 	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.Tried.None() {

@@ -3,8 +3,8 @@
 //	call --Try--+-- under the limit, and none queued ----> Permit --> waits for its send time and a concurrency slot --> sent
 //	            '-- else it waits in the queue ---Grant-----^
 //
-// A queue holds only references. The waiting event or run is stored in its step's journal (waits/limited.go), or stays in memory
-// if the run has other calls in flight (Holder). Permits are granted slightly early, to hide the time needed to load a run.
+// A queue holds only references to calls. The waiting event or workflow run is stored in a log of its step (waits/limited.go). Loading it
+// again takes time, so permits are granted slightly early. A run that has other calls in flight waits in memory instead (Holder).
 //
 //	queue.go    identifies and encodes the queue that a call waits in
 //	limiter.go  holds the limits, and updates them from the current table

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// Permits are granted early, to leave time for loading the waiting event. A permit comes at most "ahead" before its call may be sent. A
-	// key may have at most maxUnsent calls that have a permit but are not sent yet.
+	// ahead is how long before its send time a call may get its permit. That leaves time to load the waiting event. maxUnsent limits a
+	// key's calls that have a permit but are not sent yet.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// If a call is sent late by up to catchUp, the next call keeps its planned time, so the two are closer together than usual. Keep
-	// catchUp below the 40 ms per second that margin leaves spare, or the calls could exceed the server's rate limit.
+	// catchUp is how late a call may be sent without delaying the next call. The two calls are then closer together than the rate allows.
+	// That is safe while catchUp is below 40 ms, because we run 4% slower than the limit (see margin), which is 40 ms in each second.
 	catchUp = 15 * time.Millisecond
 	// maxOvertaken is how many queued calls a newly added call may overtake. Calls are stored concurrently and so can arrive out of order;
 	// overtaking keeps the queue sorted by age.
@@ -161,8 +161,9 @@ func (l *limit) next(k *key) moment {
 // the number of records that may be in flight (Limiter.window).
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when k may get its next permit. It returns false if k has too many calls that are unsent or unanswered. All keys share one
-// pool of permits. So that a slow key cannot take them all, k gets no more once it holds as many as remain in the pool.
+// opens returns when k may get its next permit. It returns false if k has too many calls that are unsent or unanswered.
+//
+// All keys share one pool of permits, and a slow key must not drain it. So k may hold only about half of what the other keys leave.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()

@@ -87,8 +87,8 @@ func (lim *Limiter) rulesOf(v *flow.View) map[Name]Rule {
 	current, removed := map[Name]Rule{}, map[Name]Rule{}
 	for s := range v.Steps() {
 		rules := current
-		// A removed step's limits apply only if no current step declares the same limit. Otherwise users could not raise that limit,
-		// because a removed step cannot be edited.
+		// A deleted step stays in the table while its events drain, but users can no longer edit it. Its old values must not keep them from
+		// raising a limit, so those values apply only if no current step declares the same limit.
 		if s.Channel.Draining || s.Channel.Closed || s.Removed() {
 			rules = removed
 		}
@@ -158,8 +158,8 @@ func (lim *Limiter) Try(queue Queue) (t *Permit) {
 // stall a key with a low rate.
 const maxInheritedPause = time.Minute
 
-// Enqueue adds a call to a queue. Set "inherited" for a call taken over from another process, or from before a restart. Its key may have
-// just made a call, so the key starts with a pause to stay within its rate.
+// Enqueue adds a call to a queue. Pass inherited=true if the call was first queued by another process, or before a restart. We then do not
+// know when the last call with this key was sent. To stay within the rate, we assume that it was just now.
 func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()

@@ -44,7 +44,7 @@ type Name struct {
 type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
-	// Caller is the calling namespace; several may call one Service. A new key counts against this namespace's share of the Limiter's keys.
+	// Caller is the namespace that makes the call. The Limiter can track only so many keys, and counts a new key against this namespace.
 	Caller string `json:"-"`
 	// Rule is a copy of the limit's settings. It applies if the limit is no longer configured, as when a run follows an older workflow
 	// definition.

@@ -1,10 +1,11 @@
-// Package lineage shares the versions of edited flows between processes, through notes (small objects in the payload store). A
-// process that missed an edit, or started after it, then picks the same steps and idempotency keys as a process that saw it.
+// Package lineage shares the version history of edited flows between processes. An event that was stored before an edit must get the same
+// steps and idempotency keys in every process, even in one that never saw the old version. So each edited flow has a note, a small object
+// in the payload store, that lists its versions.
 //
 //	an edit is applied --> Write --> the flow's note --> Recall <-- an event from before the edit comes
 //
-// A flow that was never edited or deleted has no note, and its events cause no reads. Standalone processes that share a signing
-// key keep a second note per flow, which records the order of its versions: see order.go.
+// Nothing is stored or read for a flow that was never edited or deleted. Standalone processes that share a signing key also store when each
+// version was applied, so that they agree on which is newest: see order.go.
 package lineage
 
 import (
@@ -61,8 +62,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall loads the earlier versions of step s's flow from the store into v. Pass the versions that the event needs as "named". The store is
-// read only once per View, unless one of those versions is missing. On error, v is unchanged.
+// Recall loads the earlier versions of step s's flow from the store into v. The trailing arguments are the versions that the caller needs.
+// Recall reads the store once per View, and again only if a needed version is missing. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {

@@ -19,14 +19,16 @@ import (
 )
 
 // This file lets processes agree on which version of a flow is newer. Versions have no numbers, and each process may load an edited file at
-// a different time. So a process stores a timestamp for a version before any event can use it. Reverting an edit gives the old version a
-// new timestamp. Restarting a process renews no timestamp, because the process may have started from outdated files.
+// a different time. So a process stores a timestamp for a version before any event can use it, and the latest timestamp wins.
+//
+// If a user reverts an edit, the old version gets a new timestamp. A restart does not renew a timestamp, because the process may have
+// started from outdated files.
 
 const (
 	maxNoted           = 64 // the maximum number of versions recorded per flow
 	maxConcurrentNotes = 32
-	// An event from a newer flow version shows that this process's flow is outdated. reportedFor is how long the process then reports that.
-	// It is longer than the event's retry interval, so that the report does not flap.
+	// reportedFor is how long a process reports its copy of a flow as outdated, after it sees an event from a newer version. It is longer
+	// than that event's retry interval, so that the report does not flap.
 	reportedFor = time.Minute
 )
 
@@ -235,8 +237,8 @@ func (a appliedAt) add(e edit) {
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		// The process started with this version a while ago, but could not reach the store. Use the start time as the timestamp, so that
-		// edits that other processes made since then still count as newer.
+		// This is the version that the process loaded at startup, and we record it late because the store was unreachable. Other processes
+		// may have edited the flow meanwhile. Use the startup time, so that their edits still count as newer.
 		a[own] = e.at.UnixNano()
 		return
 	}
@@ -245,8 +247,8 @@ func (a appliedAt) add(e edit) {
 
 // Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Steps is the version that the flow had when the event was stored. Follows is the version that decides which steps the event visits.
-	// The two can differ after an edit.
+	// Steps is the flow's version when the event was stored. Follows is the version whose step order the event follows. They differ if,
+	// say, the steps were reordered while the event was halfway through, so that it keeps the old order.
 	Steps, Follows flow.Steps
 	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got
 	// the event.
@@ -276,7 +278,8 @@ func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event
 	return newer
 }
 
-// isNewer implements IsNewer. f.turn must be held. known is true if this process has seen the version e.Steps.
+// isNewer reports whether e comes from a newer flow version than this process's own. Pass known=true if this process has seen e's version
+// before. The caller must hold the lock f.turn.
 func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	since := f.times[own]
 	for _, unnoted := range f.edits() {
@@ -284,8 +287,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	}
 	switch {
 	case since == 0:
-		// We cannot compare timestamps, because our own version has none. (It was evicted, or the flow was deleted before it was written.)
-		// Assume that a version that we have never seen is newer.
+		// Our version has no timestamp to compare with. Either it is too old (see maxNoted), or the flow was deleted before the timestamp
+		// was written. Assume that the event's version is newer if we have never seen it.
 		return !known
 	case f.times[e.Steps] > since, f.times[e.Follows] > since:
 		return true
@@ -294,8 +297,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case e.Stored.UnixNano() >= since:
 		return true // the event was stored after we applied our version, so assume that its unknown version is newer
 	}
-	// The event was stored before we applied our version, so its version is older. Remember that, by giving its version the lowest
-	// timestamp. Otherwise the check above would call the version newer as soon as the event is stored again.
+	// The event was stored before we applied our version, so its version is older. Remember that by giving its version the lowest
+	// timestamp. The event may be stored again, and its later e.Stored would otherwise make the same version look newer.
 	f.times[e.Steps] = 1
 	return false
 }

@@ -88,8 +88,9 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// The "accepted" entry is normally buffered, and dropped if the run soon writes another entry. Write it now if the buffer is full. Also
-	// write it if no other entry would show that the run has several branches, has already ended, or was sent to a Broker by a step.
+	// We normally buffer the "accepted" entry, and drop it if the run soon writes another entry. But some facts appear only in this entry:
+	// that the run has several branches, that it has already ended, or that a step sent the event to a Broker. In those cases, or if the
+	// buffer is full, write the entry now.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 		p.releaseInput(true)

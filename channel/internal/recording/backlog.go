@@ -125,7 +125,8 @@ func (o *outbox) write(ctx context.Context, b *bundle) error {
 	return err
 }
 
-// release unblocks the tasks that wait for b to be written. After a failed write, it also unblocks those that wait for later writes.
+// release unblocks the tasks that wait for b to be written. If the write failed, it also unblocks the tasks that wait for later bundles, so
+// that a failing history log does not hold up deliveries.
 func (o *outbox) release(b *bundle) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

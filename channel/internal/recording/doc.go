@@ -18,7 +18,7 @@
 //
 // # Goroutines
 //
-// Each outbox has a reader goroutine, and a writer goroutine while writes are pending. Once any flow is recorded, three more
-// goroutines handle arrivals, outbox sizes, gaps and vanished runs. Each run that is slow to start gets a goroutine that computes
-// its labels. Stop waits for all of them.
+// Each outbox has a reader goroutine, and a writer goroutine while writes are pending. Once any flow is recorded, three more goroutines do
+// periodic work: they record newly accepted runs, measure the outboxes, note when history was lost, and find runs whose end was not
+// recorded. Each run that is slow to start gets a goroutine that computes its labels. Stop waits for all of them.
 package recording

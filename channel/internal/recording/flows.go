@@ -160,8 +160,8 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName uniquely identifies a run of a flow. The entry is our ID for the accepted event. That event can pass through the same flow
-// several times, and each pass has a different scope. All passes through a Broker count as one run, with an empty scope.
+// runName uniquely identifies a run of a flow. The field "entry" is our ID for the accepted event. One event can pass through the same flow
+// several times, and the field "scope" tells those passes apart. For a Broker it is empty, so all passes count as one run.
 type runName struct {
 	flowName
 	entry, scope string

@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// This file labels workflow runs that are slow to start. Labels are computed from the input, normally by the run itself. If the run has
-// not started when its "accepted" history entry is written, we compute them here, from a copy of the input. Doing that up front would
-// delay the sender, and decode every input twice.
+// A workflow run normally computes its labels from its input when it starts. A run that is slow to start would therefore appear in history
+// without labels. This file computes the labels for such runs, from a copy of the input. Doing that for every event on arrival would delay
+// the sender, and decode every input twice.
 
 // Labeller computes the labels of the run that e will start at the workflow s. CanLabel is a cheap check of whether to call Label.
 type Labeller interface {
@@ -27,8 +27,8 @@ const (
 	labelTimeout  = time.Minute
 )
 
-// keepInput saves e in the page that records its acceptance, if the workflow has labels. It copies the data, because the sender's
-// buffer is about to be reused.
+// keepInput saves a copy of the workflow's input e, so that the run's labels can be computed later. It copies the data too, because the
+// sender's buffer is about to be reused.
 func (p *Page) keepInput(e *event.Event) {
 	r, f := p.recorder, p.flow
 	if f.kind == kindWorkflow && r.Labeller.CanLabel(f.first, e) && r.inputs.Take(f.namespace, e.Size()+inputOverhead, maxInputs) {
@@ -37,8 +37,8 @@ func (p *Page) keepInput(e *event.Event) {
 	}
 }
 
-// releaseInput frees the copy of the workflow's input that keepInput made. Call it exactly once. If label is true, a goroutine first
-// computes the run's labels from the copy, and records them.
+// releaseInput frees the copy of the workflow's input that keepInput made. Call it exactly once. Pass true to first compute and record the
+// run's labels from that copy, in the background.
 func (p *Page) releaseInput(label bool) {
 	r, f, e := p.recorder, p.flow, p.input
 	if e == nil {

@@ -219,7 +219,7 @@ func (n *notes) conclude(ending flow.Ending) {
 
 var droppedWhileWaiting = &history.Error{Type: "dropped", Title: "dropped by hand while it waited"}
 
-// part is implemented by the engine.Detour of an event that is on its way to wait in a join.
+// part describes an event that is about to wait in a join. The task's Detour field then holds a value that implements this interface.
 type part interface {
 	// Awaits reports whether the event waits for a step's late answer rather than for other events, and returns the deadline.
 	Awaits() (answer bool, until time.Time)

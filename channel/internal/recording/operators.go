@@ -22,8 +22,8 @@ func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, 
 	}
 }
 
-// change records an action taken outside any task, such as a cancellation. It calls the given function on the history page of e's
-// run, and on the page of each calling flow's run.
+// change records in history something that happens to e's run outside any task, such as a cancellation. The callback fills in the history
+// entry. If e is in a nested flow, the run of each enclosing flow gets an entry too.
 func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
 	for s, e := range outwards(recorder.Tables.Current(), s, e) {
 		f := recorder.flowOf(s.Subscription)

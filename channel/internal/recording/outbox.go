@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// MaxBacklog limits the bytes of history entries buffered in the backend. Lifecycle events have a separate limit of the same size. On a
-	// small backend, each limit shrinks to 1/storeShare of the storage. Namespaces that use little may still write when the limit is
-	// reached: see budget.Usage.
+	// MaxBacklog limits the bytes of history entries that are buffered in the backend. Lifecycle events have a separate limit of the same
+	// size. Neither limit may exceed 1/storeShare of the backend's storage.
+	//
+	// The limits are soft: a namespace that uses little may still write after they are reached (see budget.Usage).
 	MaxBacklog = 256 << 20
 	storeShare = 8
 	// guaranteedBytes is how much each outbox may hold even when its namespace is over the limit. One workflow's unavailable sink can use
@@ -31,7 +32,8 @@ const (
 	measureInterval = 5 * time.Second
 	// readWindow is how many records of an outbox a process holds at once.
 	readWindow = 256
-	// maxHold is how long a process retries a record before returning it to its log. Unacked records block a change of backend.
+	// maxHold is how long a process retries a record before returning it to its log. A log cannot move to another backend while a process
+	// holds one of its records unacked.
 	maxHold = 30 * time.Second
 )
 

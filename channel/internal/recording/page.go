@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A run's status comes from its history entry with the highest Seq, and these are values for Seq. Waits are lowest, then dead letters and
-// redrives (see seqOfDeath), then final statuses. We cannot just take the latest entry: processes write out of order, and old entries are
-// written again after a crash.
+// These are values for history.Entry.Seq. The entry with the highest Seq decides a run's status. The entry written last cannot decide it,
+// because processes write out of order, and repeat old entries after a crash. Entries for dead letters and redrives rank between
+// seqInFlight and seqDropped (see seqOfDeath).
 const (
 	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
@@ -60,8 +60,8 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// A workflow that is replayed after a crash must give its history entries the same IDs again (see replay.go). So if activation is set,
-	// an entry's ID comes from that name and the entry's number (part), instead of from a hash of its steps.
+	// activation names the workflow run's work since its last wait, and part numbers the history entries of that work. If activation is
+	// set, the two make up an entry's ID. A replay after a crash thus produces the same IDs again (see replay.go).
 	activation string
 	part       int
 	taped      []byte
@@ -286,8 +286,8 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	// This run has just resumed. Identify the task by the wait that ended, not by its record. After a crash, a different record may wake
-	// the run, and the result must still be the same.
+	// The run has just resumed from a wait, so identify the task by that wait. The task's record would not give a stable ID, because after
+	// a crash a different record may wake the run.
 	case p.task.Input().Lease != nil:
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}

@@ -15,8 +15,8 @@ import (
 // flow's logs. Runs are not marked while their events are kept for an operator's decision (Table.Held). If a run does finish later, its
 // real status wins.
 
-// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. A short absence proves nothing: the
-// flow's events may be moving to another channel, to be kept there.
+// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. A removed flow can disappear briefly
+// while its events are moved to a channel that preserves them.
 const goneAfter = 20 * time.Second
 
 // removedFlows maps each flow that is no longer recorded to the time when recording stopped.
@@ -64,8 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// Do not mark runs as dropped while a closed channel may still keep their events. On Kubernetes, a closed channel names its
-			// flow only if that is a workflow. So for other flows, assume that any closed channel in the namespace may have the events.
+			// A removed flow's events may survive in a Closed channel, and their runs must not be marked as dropped then. On Kubernetes, we
+			// can match such a channel to its flow only for workflows. For other flows, any Closed channel in the namespace may be the one.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

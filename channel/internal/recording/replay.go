@@ -10,8 +10,8 @@ import (
 // After a crash, a workflow run is replayed from its call log, which records the calls that it made. That log also stores the
 // history steps, and the replay reuses the IDs of the history entries. So history shows each call once, with its original time.
 
-// Open starts recording the work that a workflow run does until its next wait. Pass the name of that work in the call log, from which the
-// run is replayed after a crash. Pass "" if there is no call log.
+// Open starts recording an activation: the work that a workflow run does until its next wait. Pass the activation's name if the run logs
+// its calls for replay after a crash, and otherwise "".
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
@@ -30,8 +30,8 @@ func (p *Page) Flush(ctx context.Context) error {
 	return p.await(ctx)
 }
 
-// Tape encodes the last recorded step, so that Retell can restore it after a crash. It returns nil if there is no step or no call
-// log. The result is valid until the next call to Tape.
+// Tape encodes the last recorded step, so that Retell can restore it after a crash. It returns nil if there is no step, or if the run does
+// not log its calls for replay. The result is valid until the next call to Tape.
 func (p *Page) Tape() []byte {
 	if p.activation == "" || len(p.entry.Steps) == 0 {
 		return nil

@@ -35,7 +35,8 @@ func (recorder *Recorder) watchUnfinished(ctx context.Context) {
 	}
 }
 
-// endVanished checks one page of unfinished runs and marks the vanished ones Unknown. The returned cursor is "" after the last page.
+// endVanished checks one batch of the runs that history shows as unfinished. If a run is no longer in any log, its status becomes Unknown.
+// endVanished returns the cursor of the next batch, or "" after the last.
 func (recorder *Recorder) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
 	namespaces := map[string]bool{}
 	for s := range stepsOf(recorder.Tables.Current()) {

@@ -27,8 +27,8 @@ import (
 //	         +--> the leader of a join -------------------------> the run's parts are withdrawn
 //	         '--> notes for the run's links and its caller -----> 410
 //
-// If a cancelled run is waiting in a log, its record stays there until it is due. It goes sooner only if it blocks events with the same
-// key.
+// A cancelled run that waits in a log, say for a retry, keeps its record until that wait is over. The record is removed sooner only if it
+// blocks later events with the same ordering key.
 
 // Errors of Cancel.
 var (
@@ -245,7 +245,8 @@ func (reg *Registry) IsCancelled(s *flow.Step, e *event.Event) bool {
 	return reg.known.of(run.Run.Entry, s, run) != nil
 }
 
-// Check returns Cancelled if the task's run is cancelled, BackendAway if that is not known yet, and otherwise Undecided.
+// Check returns the verdict Cancelled if the task's run is cancelled, and the zero Outcome if it is not. If the cancellations must be
+// loaded first, it returns BackendAway, which makes the task wait and ask again.
 func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 	m := &reg.known
 	if m.now.Load() == nil {
@@ -255,13 +256,14 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // wait without moving the record to a side log
 	}
-	// A joined event may combine several runs, of which only some are cancelled. So leave its task alone: package waits checks each run.
+	// Do not cancel a task that is completing a join (it holds a Lease). The join may combine events from several runs, of which only some
+	// are cancelled. Package waits checks each of them.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// The step has responded with 202, and the event is on its way to the join, to wait for the callback. Cancel's search misses events in
-	// that state. So return the step and the event too, which makes this task record the cancellation.
+	// Normally Cancel finds a waiting event and records its cancellation. But it misses an event that is just about to start waiting for a
+	// callback, after the step responded with 202. Add the step and the event to the outcome, so that this task records the cancellation.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}

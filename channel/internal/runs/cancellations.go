@@ -119,7 +119,7 @@ func (m *cancellations) of(entry string, s *flow.Step, run flow.Context) *Cancel
 	return nil
 }
 
-// CancelledWaits returns the join keys of all cancelled waits. The caller must not modify the result.
+// CancelledWaits returns the keys under which cancelled runs were waiting in joins. The caller must not modify the result.
 func (reg *Registry) CancelledWaits() map[string]bool {
 	if set := reg.known.now.Load(); set != nil {
 		return set.waits
@@ -206,7 +206,8 @@ func (cn *Canceller) readCancellations(ctx context.Context) (err error) {
 	return errors.Join(away, err, cn.learn(ctx, texts))
 }
 
-// learn caches the cancellations found in notices, and ends their waits in the joins that this process leads.
+// learn decodes and caches cancellations that were read from the payload store. It also removes the cancelled runs from the joins that this
+// process leads.
 func (cn *Canceller) learn(ctx context.Context, notices map[string][]byte) (err error) {
 	found := make(map[string]*Cancellation)
 	for name, text := range notices {

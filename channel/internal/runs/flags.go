@@ -19,7 +19,7 @@ import (
 // At startup, tasks must wait until cancellations and migrations are loaded from the payload store, which may be down. Namespaces that have
 // neither should not have to wait. So we flag the namespaces that do have some, by creating an empty side log in the backend.
 
-// cancelledFlag names the empty side logs that flag a namespace as having cancellations.
+// cancelledFlag names an empty side log that works like a marker file: if it exists, its namespace has cancellations or migrations.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
 
 // flagsInterval is how often a process checks that each namespace with cancellations has a cancelledFlag log.
@@ -46,8 +46,8 @@ func namespaceOf(log string) string {
 	return namespace
 }
 
-// raiseFlag creates an empty side log at step s, to show that its namespace has cancellations. The flag is deleted with the
-// step's log. A backend error must not prevent a cancellation, so it is only logged, and keepFlags retries later.
+// raiseFlag marks the namespace of s as having cancellations, by creating an empty side log for s. That side log is deleted along with the
+// step's own log. An error must not prevent a cancellation, so it is only logged, and keepFlags retries later.
 func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	if !reg.Sides.Possible() {
 		return
@@ -58,8 +58,8 @@ func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	}
 }
 
-// keepFlags makes sure that each namespace with cancellations or migrations is flagged by an empty side log. The log can be missing because
-// its step was deleted, or because an older release made the cancellation. Pass true to also delete flags that are not needed.
+// keepFlags creates any missing cancelledFlag logs. Every namespace with cancellations or migrations needs one. It may have been deleted
+// along with a step, or an older release may never have created it. Pass true to also delete the flag logs that are no longer needed.
 func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range reg.known.byName() {
@@ -114,8 +114,8 @@ type listedFlags struct {
 	epoch uint64 // the configuration version at the time of listing; a newer version may add a backend, so the list is then read again
 }
 
-// mayBeCancelled is used until the cancellations are loaded. It reports whether the namespace of s, or of a calling flow, is flagged as
-// having any. On error it returns true.
+// mayBeCancelled reports whether e's run might be cancelled, while the cancellations are not loaded yet. It returns true if a cancelledFlag
+// log exists in the namespace of s, or of a flow that called s's flow. On error it also returns true.
 func (reg *Registry) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	list, epoch := reg.flags.last.Load(), reg.Tables.Current().Epoch()
 	if list == nil || list.epoch != epoch || time.Since(list.at) > CancellationsPoll {

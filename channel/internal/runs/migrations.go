@@ -73,7 +73,7 @@ func (ms *migrations) all() map[string]*Migration {
 	return maps.Clone(ms.byName)
 }
 
-// change updates the cache. It adds the migrations that are encoded in notices, and removes the migrations in its other arguments.
+// change updates the cache. The map holds the migrations to add, as JSON by name. The remaining arguments are the migrations to remove.
 func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

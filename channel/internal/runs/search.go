@@ -44,8 +44,8 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
-	// Distinct is for counting runs. It omits a run's outdated records. It also omits Broker events that still wait for a run to listen,
-	// unless the search is by ID or Entry.
+	// Distinct omits records that would inflate a count of runs. These are a run's outdated records, and Broker events that are buffered
+	// until a workflow run listens for them. A search by ID or Entry still returns the buffered events.
 	Distinct bool
 	// Cancelled selects only the records that cancelled runs have left in backlogs. Otherwise those records are omitted.
 	Cancelled bool
@@ -62,7 +62,7 @@ type runLog struct {
 	step *flow.Step
 	held bool             // the step's flow was removed, but its events are still kept (Table.Held)
 	read backend.Position // the search resumes after this position
-	// answered holds the keys of the waits whose answers have arrived, but are still unprocessed because the step is paused.
+	// answered identifies the waiting events whose callback has already arrived, but is not processed yet because the step is paused.
 	answered map[join.Key]bool
 }
 
@@ -145,8 +145,9 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
-	// To save memory, cross off each run as it is found, and return false to discard its record. That does not work for a record in a join
-	// (Key is set), because a later journal record may show that its wait has ended. Keep such records until the search is done.
+	// To save memory, remove each run from the missing set as soon as we see its record, and return false to discard the record. A record
+	// that waits in a join (Key is set) proves nothing yet, because a later record may say that the wait has ended. Keep such records until
+	// the search is done.
 	fits := func(r *StoredRun) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -416,7 +417,7 @@ type StoredRun struct {
 	Since, Until time.Time
 	// Progress holds the failed attempts, or nil if there were none.
 	Progress *flow.Progress
-	// StoreNeed says why the step is waiting for the payload store, if it is. It is set only for a queued event (ForTurn).
+	// StoreNeed is set if the event is queued for a step that is waiting for the payload store. It says what the step needs the store for.
 	StoreNeed string
 	// NewerVersion is true if the run needs a newer version of its flow than this process has, and waits for a process that has it.
 	NewerVersion bool
@@ -426,8 +427,8 @@ type StoredRun struct {
 	// names the branches or event types that have not arrived.
 	Key, Subject string
 	Missing      []string
-	// These are set if the run waits for a rate or concurrency limit. Limit is the limit's name, or else its limit-by attribute or the
-	// server's address. LimitKey is the key under which the run's calls are counted.
+	// These are set if the run waits for a rate or concurrency limit. Limit is the limit's name. An unnamed limit is shown as the event
+	// attribute that it is keyed by, or as its target. LimitKey is the key under which the run's calls are counted.
 	Limit, LimitKey string
 	// Tasks holds the paths of the tasks that a workflow run had reached when it was stored.
 	Tasks  []string

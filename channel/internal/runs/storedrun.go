@@ -43,8 +43,8 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // on a bad signature p is nil, so forged attempts are not shown
 		r.Progress = p
 	}
-	// The task names are in an event attribute that any sender could forge, so trust them only in records that Sidestep wrote. Only
-	// Sidestep writes a RunRole part. We skip the signature check for such a part, because its data may not have been loaded.
+	// The task names are in an event attribute that any sender could forge, so trust them only in records that Sidestep wrote. A run that
+	// waits in a join (RunRole) is always such a record. We do not check its signature, because its data may not have been loaded.
 	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
 		e.Type == flow.StoredRunType && reg.Signer.IsStoredRun(l.step.Channel, e)) {
 		r.Tasks = flow.TasksOf(e)
@@ -95,7 +95,7 @@ func limitOf(p *join.Part) (limit, key string) {
 	return cmp.Or(queue.Declared, queue.By, queue.Service, queue.Server), queue.Key
 }
 
-// readAnswered fills l.answered from the inbox of a paused step, where answers stay until the step resumes.
+// readAnswered finds the callback answers that a paused step has received but not processed, and records them in l.answered.
 func (reg *Registry) readAnswered(ctx context.Context, l *runLog) error {
 	l.answered = nil
 	if l.held || l.Purpose != sidelog.JoinJournal && l.Purpose != sidelog.JoinInbox || !l.step.Paused && l.step.Full() == nil {
@@ -119,7 +119,8 @@ func (reg *Registry) readAnswered(ctx context.Context, l *runLog) error {
 // journalBatch limits how many waits one scan of a journal keeps in memory.
 const journalBatch = 4096
 
-// readJournal is like readLog, for a join's journal. It must read to the end to know which parts are still waiting.
+// readJournal is like readLog, for the log in which a join keeps its waiting events. It must read that log to the end, because a later
+// record may say that an event is no longer waiting.
 func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
 	if q.ID+q.Entry != "" && l.read.Incarnation != "" && !q.hasNewRecord(ctx, l) {
 		return nil, nil

@@ -17,13 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file handles HTTP requests to callback links, on any dispatcher. If a link gets several answers, the first in the join's inbox log
-// wins. The join's leader stores a verdict that names the winner, and only then acks the answer. So a dispatcher can always find the
-// winner, in the verdict or in the inbox, even while there is no leader:
+// This file handles HTTP requests to callback links. Any dispatcher may receive such a request, and appends the answer to a log, the step's
+// inbox. If a link gets several answers, the first in the inbox wins.
+//
+// One process, the leader, consumes the inbox. Before it acks the winning answer, it stores a "verdict" that names the winner. So a
+// dispatcher can always find the winner, in the verdict or in the inbox, even while there is no leader:
 //
 //	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
 
-// verdictWait is how long a POST of an answer waits for the leader's verdict on whether the answer came first.
+// verdictWait is how long a POST to a callback link waits for the leader to decide whether its answer is the link's first, and so counts.
 const verdictWait = time.Second
 
 // Link describes the URL to which a step's late answer is posted.
@@ -80,8 +82,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	// The wait has ended, and its step is missing from the table, perhaps only briefly. If the link was answered, report that rather than
-	// ErrLinkGone.
+	// The event has stopped waiting for its callback, and its step is missing from the table, perhaps only briefly. If the link was
+	// answered, tell the client that, rather than that the link is gone.
 	case l.host == nil && over:
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
@@ -141,7 +143,7 @@ func (l *Link) Err() error {
 	return ErrLinkOver
 }
 
-// Early reports whether the step has yet to respond. An answer posted now counts only if the step then responds with 202.
+// Early reports whether our HTTP call to the step has yet to return. An answer posted to the link now counts only if that call returns 202.
 func (l *Link) Early() bool { return l.wait != nil && l.wait.Until.IsZero() }
 
 // Choices returns the answers that the link accepts, or nil if it accepts any answer.
@@ -187,7 +189,8 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// l.within is zero if the step no longer accepts callbacks. The one-hour minimum keeps the answer from expiring at once.
+	// The stored answer expires after the step's callback timeout, l.within. That is zero if the step no longer accepts callbacks, so allow
+	// at least an hour.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)
@@ -222,7 +225,8 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 	return nil
 }
 
-// awaitVerdict finds out which answer to l came first. Call it after storing an answer, and pass that answer's Subject.
+// awaitVerdict finds out which of the answers posted to l came first. Call it after storing an answer, with that answer's ID
+// (join.Part.Subject).
 func (co *Coordinator) awaitVerdict(ctx context.Context, l *Link, answer string) (linkVerdict, error) {
 	notes, backoff := co.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
 	j := co.terms.led(l.host.UID)

@@ -11,7 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// withoutCancelled removes the events of cancelled runs from the wait that this task is ending. It returns Undecided if there are none.
+// withoutCancelled is called before a task combines the events that a join has collected in w. It removes any that belong to cancelled
+// runs, and returns what the task should do next. If no run is cancelled, it returns the zero Outcome.
 func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
 	co, c := t.co, t.lease()
 	gone, staying := co.cancelledParts(host, w)
@@ -33,8 +34,8 @@ func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcom
 	return engine.Outcome{Verdict: engine.LeaseLost} // makes the task submit its own part again
 }
 
-// cancelledParts splits the parts in w into two lists: the parts of cancelled runs, and all others. Parts of different runs can
-// wait together only in a Trigger's join.
+// cancelledParts splits the events that a join has collected in w into those of cancelled runs, and the rest. Only a Trigger's join can
+// have both kinds, because in other joins all the events belong to one run.
 func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, staying []join.Part) {
 	for i := range w.Pieces {
 		switch p := &w.Pieces[i]; {
@@ -68,7 +69,8 @@ func (j *term) endCancelledWaits() error {
 	return engine.ErrNotOurs
 }
 
-// WithdrawCancelled removes the parts of cancelled runs from one wait. It does nothing unless this process leads the join.
+// WithdrawCancelled removes the events of cancelled runs that wait under the given key in step uid's join. It does nothing unless this
+// process is that join's leader.
 func (co *Coordinator) WithdrawCancelled(ctx context.Context, uid, wait string) error {
 	j, host := co.terms.led(uid), co.Tables.Current().Step(uid)
 	key, ok := join.ParseKey(wait)
@@ -83,7 +85,8 @@ func (co *Coordinator) WithdrawCancelled(ctx context.Context, uid, wait string) 
 	if len(gone) == 0 {
 		return nil
 	}
-	// Notify links and callers first. Once the parts are removed, no record is left from which to find them.
+	// First close the runs' callback links and notify their waiting senders. We can find those only through the records that we are about
+	// to remove.
 	if err = co.Runs.TellCancelled(ctx, host, recs); err == nil {
 		err = j.Withdraw(ctx, gone, staying)
 	}

@@ -16,7 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Coordinator brings the parts of each wait together, and leads the joins that the backend assigns to this process.
+// Coordinator matches up events that wait for each other, such as the answers of a Parallel's branches. The backend assigns each such join
+// to one process, its leader, and that process's Coordinator runs it.
 type Coordinator struct {
 	Deps
 	terms   terms
@@ -60,9 +61,10 @@ type Runs interface {
 	HasID(s *flow.Step, r *backend.Record, id string) bool
 	IsStored(ctx context.Context, namespace, entry string) (bool, error)
 	IsCancelled(*flow.Step, *event.Event) bool
-	// CancelledWaits returns the wait keys of cancelled runs. The result is read-only.
+	// CancelledWaits returns the keys under which cancelled runs were waiting in joins. The result is read-only.
 	CancelledWaits() map[string]bool
-	// TellCancelled finds the cancelled runs among parts, closes their answer links, and notifies their callers.
+	// TellCancelled takes records that wait in a join. For each whose run is cancelled, it closes the callback links and notifies any
+	// sender that waits for the run's answer.
 	TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error
 }
 
@@ -76,7 +78,7 @@ type Task interface {
 	Chain() *engine.Chain
 }
 
-// TaskBudget accounts for the memory of the parts that a task reads.
+// TaskBudget accounts for the memory of the events that a task reads from a join.
 type TaskBudget interface {
 	Grow(n int64) error
 	Charge(n int64)
@@ -89,14 +91,14 @@ type TaskWriter interface {
 	StoreReply(s *flow.Step, e, answer *event.Event) error
 }
 
-// TaskReporter reports the parts that enter and leave a join.
+// TaskReporter reports when events start and finish waiting in a join.
 type TaskReporter interface {
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Tell(flow.Hop)
 	Joined(s *flow.Step, part *event.Event)
 }
 
-// joinTask wraps an engine task while it submits a part to a join or ends a wait.
+// joinTask wraps an engine task while it adds an event to a join, or combines the events that a join has collected.
 type joinTask struct {
 	Task
 	budget    TaskBudget
@@ -127,7 +129,8 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 	return o
 }
 
-// Detour does the join work that a task must finish before delivery goes on. It either adds an event to a join, or ends a wait.
+// Detour is called by the engine when a task has to deal with a join before it can go on delivering. It either adds the task's event to the
+// join, or combines the events that the join has collected.
 func (co *Coordinator) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
 	t := joinTask{task, b, w, r, to, co}
 	var o engine.Outcome

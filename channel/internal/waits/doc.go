@@ -1,12 +1,16 @@
-// Package waits lets an event wait for external input. Every kind of wait is a join of related events, called its parts. The parts are
-// stored under one key in a log, the journal (package join). The step that owns the journal is the wait's host. The task that adds the last
-// part gets a lease, the exclusive right to process all the parts. For each kind of wait, the parts are:
+// Package waits lets an event wait for external input. Every kind of wait is a join: it collects related events, called its parts, until
+// all have arrived.
+//
+// Each wait belongs to a step, its host. The host stores the parts under a common key in a log, called the journal (package join). The task
+// that adds the last part gets a lease, which is the exclusive right to process them all.
+//
+// For each kind of wait, the parts are:
 //
 //	a Parallel or Trigger  the answers of the branches, or events of several types
 //	a late answer          the event that a step accepted with 202, and the answer posted to its link
 //	a mailbox              a workflow run and its signals
 //
-// # Where a late answer meets its event or run
+// # How an answer posted to a callback link reaches the waiting event or run
 //
 //	answerlinks.go  TryAnswer, on any dispatcher, stores the answer in the host's inbox
 //	leader.go       the process that leads the join starts a task for that record

@@ -18,17 +18,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// After two kinds of edit, a wait could never complete: the events that it still needs now go to another step or key. So the leader copies
-// the waiting events there, and then marks the originals as consumed. After a crash in between they are copied again, and the journal
-// ignores the duplicates.
+// A flow edit can strand the events in a join: the events that they wait for now arrive at another step, or under another key. So the
+// join's leader copies the waiting events there, and then marks the originals as consumed. A crash in between is harmless, because the join
+// ignores a second copy. Two kinds of edit need this:
 //
 //	a flow is shortened, and the host is removed  --> waits for callbacks move to the step that flow.Step.Home returns
 //	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
 //
-// After any other edit, waiting events stay where they are. The step at which they continue is looked up when the wait ends.
+// Waiting events move only in these two cases. Otherwise they stay put, and look up their next step in the edited flow when the wait ends.
 const (
 	movesAtOnce = 32
-	// After scanning the journal, the leader pauses for searchShare times as long as the scan took.
+	// To limit the load of searching for events to move, the leader pauses searchShare times as long as its last search took.
 	searchShare = 4
 )
 
@@ -126,7 +126,7 @@ func (j *term) handInAgain(host *flow.Step, p *join.Piece) error {
 	return j.co.Sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
 }
 
-// hasFormerKey reports whether a Trigger's part would get a different key under the current join spec.
+// hasFormerKey reports whether an event waits in a Trigger's join under an outdated key, because the join was edited after it arrived.
 func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bool {
 	if p.IsLate() || p.IsLimited() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // fast path without decoding
 		return false
@@ -152,9 +152,12 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves an event that waits for a callback, or the callback's answer, from a removed step to another step. The two may move at
-// different times. The first to move stores its destination in the LinkWait, and the second follows it there. The old step never accepts
-// this wait again. That is safe: a shortened flow always loses its last subscriptions, so the wait never moves back.
+// moveLateWait moves an event that waits for a callback, or the callback's answer, from a removed step to another step.
+//
+// The event and its answer may move at different times, but must end up at the same step. So whichever moves first saves its destination in
+// the link's stored state (LinkWait), and the other follows.
+//
+// The old step would refuse them if they moved back. They never do, because a shortened flow always loses its last subscriptions.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {

@@ -23,7 +23,7 @@ import (
 // barrier pauses the replica in two cases:
 //
 //   - After creating a consumer, a client publishes a marker message. The replica pauses there until its server has that consumer.
-//   - At startup or after a snapshot, the replica may have missed markers. It pauses until its server has all the stream's consumers.
+//   - At startup or at a snapshot, the replica may have missed markers. It pauses until its server has all the stream's consumers.
 //
 // A paused member still writes its Raft log and votes, so the other members are not blocked.
 
@@ -109,7 +109,8 @@ type barrier struct {
 	awaited  []marker      // consumers to wait for; entries stay hidden until this is empty
 }
 
-// marker names a consumer that this server must know before a paused replica may continue. The zero value means all its consumers.
+// marker names a consumer that this server must know before a paused replica may continue. The zero value means all of the stream's
+// consumers.
 type marker struct {
 	consumer string
 	created  int64 // Unix nanoseconds; distinguishes consumers that reuse a name

@@ -90,7 +90,7 @@ func (g *gate) stored(sequence uint64) {
 }
 
 // tend starts an fsync if an idle stream has deletions that are not on disk yet. On a busy stream, the fsyncs for new messages cover them.
-// tend reports whether any message was stored since its last call.
+// tend reports whether the stream was busy since the last call: it stored a message, or had output waiting for an fsync.
 func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
@@ -121,7 +121,7 @@ func (g *gate) run() {
 	g.running = false
 }
 
-// syncOnce runs one fsync, then sends the acks and deliveries that waited for it. g.mu must be held, and is unlocked during the fsync.
+// syncOnce syncs the stream's files, then sends the acks and deliveries that waited. g.mu must be held, and is unlocked during the sync.
 func (g *gate) syncOnce() {
 	entries, tidy := g.held, g.tidy
 	g.held, g.tidy = g.spare, false

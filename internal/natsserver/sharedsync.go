@@ -17,8 +17,8 @@ import (
 // time. Replicated streams use a cheaper mode, syncOnFlush, which syncs when a file is replaced but not after an append. ShareSyncs puts
 // single-replica streams into that mode and does the fsyncs itself. Publish acks and deliveries wait until their messages are on disk:
 //
-//	publish --> append to a block --> confirmation --.
-//	                  '--> consumer --> delivery ----+--> gate: wait for a sync of the blocks --> client
+//	publish --> append to a message file --+--> publish ack -------------+--> wait for the file's fsync (gate.go) --> client
+//	                                       '--> delivery to a consumer --'
 //
 // So no client ever sees a message that a power failure could lose. And a client acks a message only after any message that it published in
 // response is on disk. A power failure can still undo a removal, which causes a redelivery. It can also leave a consumer's saved position

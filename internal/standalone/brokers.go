@@ -38,13 +38,11 @@ const (
 
 // brokers manages the backends that store the logs, and runs the loop that moves logs between them.
 //
-//	config-sidestep: backend, namespaces --use--> open --> active: where logs are wanted
-//	                                                |          |
-//	                                             failed        v
-//	                                             (again)   run: a step for each log that is elsewhere
-//	                                                           |  write down, then swapbackend.Set
-//	                                                           v
-//	                                                       a backend without logs is closed
+//	config-sidestep changes
+//	  --> brokers.use opens the backends that it names (if that fails, brokers.run retries)
+//	  --> the configuration becomes active, and says which backend each log should be on
+//	  --> brokers.run moves the logs there in stages, and saves each stage in the state file before it reroutes the log
+//	  --> backends that are no longer needed are closed
 type brokers struct {
 	swap       *swapbackend.Backend
 	pool       *backends.Pool

@@ -1,12 +1,13 @@
 // Package standalone runs a whole channel in one process, from YAML files. It does the work of a
 // cluster's controller, API server and dispatcher.
 //
-//	files -- manifest.Load --> Set -- Table --> reconciler -+--> backend: logs, groups
-//	  ^                                            ^        +--> Dispatcher.Apply
-//	  | fsnotify                                   |
-//	  +-- watcher (edits apply while it runs) -----+ state.json: UIDs, the last table,
-//	                                               | the removals
-//	                                               +--> LocalPods, routing: Replica.SetPods
+//	YAML files, read at startup and after each edit
+//	  |
+//	  v
+//	manifest.Load --+--> routing table --> reconciler --+--> saves the UIDs, the table and the drain deadlines in state.json
+//	                |                                   +--> creates logs and consumer groups on the backend
+//	                |                                   '--> gives the table to the dispatcher (Dispatcher.Apply)
+//	                '--> LocalPods and routing settings --> Replica.SetPods
 //
 // The engine, its servers and their shutdown order come from internal/dispatcher/replica. Backends are opened by
 // internal/dispatcher/backends and payload stores by internal/dispatcher/payloadstores, just as on a cluster.

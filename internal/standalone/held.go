@@ -166,8 +166,8 @@ func (t *tally) events(r removal) int64 {
 	return 0
 }
 
-// report updates the gauge of undelivered events in removed flows, and logs each flow's count once. It also forgets the counts of channels
-// and subscriptions that are no longer in the given list.
+// report updates the gauge of events that removed flows have stopped delivering, and logs each flow's count once. It also forgets the
+// counts of channels and subscriptions that are no longer in the given list.
 func (t *tally) report(removals []removal, logger *slog.Logger) {
 	type line struct {
 		flow string

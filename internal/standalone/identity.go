@@ -16,9 +16,9 @@ import (
 // events, so adding it back resumes their delivery. (If the events were already moved to a log of their own, it gets a new UID instead.)
 // A subscription of the same name on another channel gets a different UID:
 //
-//	a.yaml: subscription s of channel c   UID 1, and 3 events
-//	b.yaml: subscription s of channel d   UID 2
-//	a.yaml again                          UID 1, and the 3 events
+//	the files put subscription s on channel c   s gets UID 1; suppose that 3 events stay undelivered
+//	an edit removes c, and puts s on channel d  s gets UID 2
+//	the edit is undone                          s has UID 1 again, and receives the 3 events
 func (s *state) identify(want *channel.Table) *channel.Table {
 	known, wanted := byLog(&s.Table), byLog(want)
 	taken := make(map[string]string) // subscription UID -> its channel, for channels that are not in want

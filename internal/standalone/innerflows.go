@@ -38,8 +38,8 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned runs when removed channels resume delivery. While they were stopped, the nested flows that they had called could not send
-// results back, and stored them as dead letters. redriveReturned retries those dead letters.
+// redriveReturned runs when an operator asks to deliver a removed flow's events. While that flow was stopped, the nested flows that it had
+// called could not send results back, and stored them as dead letters. redriveReturned retries those dead letters.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

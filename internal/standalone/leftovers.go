@@ -14,10 +14,9 @@ import (
 // A subscription may still have undelivered events, called leftovers, when it is removed from a channel. We cannot just keep its consumer
 // group, because every new event of the channel would pile up in it. So we move the leftovers to a log of their own, and delete the group.
 //
-//	fan (branches x, y)  --y is removed, and its step is down-->  fan (x)
-//	                                                              fan/<UID of y>: y's events, held
-//	                     --y is added again------------------->   fan (x, y), and fan/<UID of y>
-//	                                                              until that is empty
+//	at first                              the channel "fan" has the subscriptions x and y
+//	y is removed while its step is down   y's events move to the log "fan/<UID of y>", and wait there
+//	y is added again                      y gets new events from "fan", and its old events from that log until it is empty
 //
 // The table lists such a log as a channel named CHANNEL/UID. That cannot clash with a user's channel, whose name has no slash.
 

@@ -16,8 +16,8 @@ import (
 // is stored on the broker, in a state log. The copy omits the keys, since the broker's other clients may read and write that log.
 // A process that starts without a state file takes over the copy left by a process that has exited:
 //
-//	sidestep.standalone/0   read by process A: the copy of its state
-//	sidestep.standalone/1   read by nobody: process B has ended; the next process that runs B's channels goes on from it
+//	sidestep.standalone/0   has process A's state. A is running, and is the log's active reader.
+//	sidestep.standalone/1   has process B's state. B has exited, so the next process that runs B's channels takes it over.
 //
 // A state log is ordered, so it has one active reader at a time: the leader. Only the leader may use the state stored in the log.
 const (

@@ -1,9 +1,10 @@
 // Package workflow compiles and interprets files of the Open Workflow Specification, DSL 1.0. It does no I/O, starts no
 // goroutines, gets the time from its caller, and does not depend on the engine.
 //
-//	YAML --Parse--> Program --Start--> Run --Advance--> Step: the output, a fault, or
-//	                                    ^                 |   the effects and the time that the run waits for
+//	YAML --Parse--> Program --Start--> Run --Advance--> Step: the run's output, its error, or
+//	                                    ^                 |   the I/O to perform and the time to wake the run
 //	                                    '---- Deliver ----'
+//	                                    (the result of the I/O)
 //
 // Advance runs tasks until every branch is blocked. It lists all pending effects (requests and events to send), so the caller
 // starts the new effects and cancels any that are no longer listed. Between any two calls, a Run can be serialized with Save and
@@ -18,31 +19,31 @@
 //	yaml.go, node.go        read a file, and report mistakes with their lines
 //	program.go, task.go     compile the document, and the fields that all tasks have
 //	run.go, state.go        advance, save and restore a run; exact.go keeps the values that JSON would change
-//	tape.go, replay.go      record a run's inputs on a tape, and replay them
-//	control.go              do, set, switch, raise, wait, and calls of functions
-//	branches.go, try.go     for and fork; try
+//	tape.go, replay.go      record a run's inputs, and replay the run from that recording
+//	control.go              the tasks do, set, switch, raise and wait, and function calls
+//	branches.go, try.go     the tasks for, fork and try
 //	effect.go               the tasks that need I/O: http.go, openapi.go, events.go
-//	content.go              the form and the charset of a body; form.go and multipart.go write forms and uploads
+//	content.go              decodes a body by content type and charset; form.go and multipart.go write forms and uploads
 //	references.go           data that a run passes on unread
-//	openapirequest.go       the request of an operation: openapistyles.go, openapibody.go, openapireferences.go, openapisecrets.go
-//	errors.go, refusal.go   the types of errors, and what a catch sees of an answer
+//	openapirequest.go       builds an OpenAPI request: openapistyles.go, openapibody.go, openapireferences.go, openapisecrets.go
+//	errors.go, refusal.go   error types, and the parts of a failed response that a catch can read
 //	hosts.go                where a request may go; env.go: the values that differ between installations
 //	unsure.go               calls with an unknown outcome; attempts.go: the retry state of a call
 //	retries.go              which failures are retried, and which go to a catch; calltime.go: the timeout of a call
 //	catchtraps.go           warnings about suspicious catches, with fields.go
-//	outline.go              the paths of tasks, and the shape of a definition for people
-//	secrets.go              what a request gets only when it is sent: login.go, oauth.go, secreturl.go; mask.go hides it in the answer
-//	labels.go               the values by which people find a run
+//	outline.go              task paths, and a definition's outline for display
+//	secrets.go              adds secrets as a request is sent (login.go, oauth.go, secreturl.go); mask.go hides them in responses
+//	labels.go               labels, by which users search for runs
 //	newest.go               migrates a faulted or waiting run to another definition
-//	waits.go, listen.go     answers that come later, and events
-//	expression.go           jq, and values with jq in them; fieldpath.go: the simplest, without jq
+//	waits.go, listen.go     wait for callbacks and for events
+//	expression.go           evaluates jq expressions and templates; fieldpath.go evaluates paths such as .a.b without jq
 //	schema.go               compiles a JSON Schema; validation.go checks data against it
 //	loading.go, pattern.go  limits on compilation, and the cost of regular expressions
 //	memory.go               estimates the memory that data uses
 //	ledger.go, sharing.go   the size of a run, in which shared parts count once
 //	limits.go, meter.go     a run's resource limits, and when it yields the CPU
 //	jqguard.go              enforces those limits in jq, with jqbuiltins.go and jqcost.go
-//	jqlists.go              jq for large data, with jqregexp.go and jqshortcuts.go
+//	jqlists.go              speeds up jq on large data, with jqregexp.go and jqshortcuts.go
 //
 // docs/workflows.md has the rules that we follow where the specification is unclear.
 package workflow

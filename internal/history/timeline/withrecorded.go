@@ -108,8 +108,8 @@ func (r *joined) mayHave(h *adminapi.Hop) bool {
 		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
 }
 
-// runsOf finds the runs in history that the given delivery attempts belong to. A run matches if it recorded one of the attempts. For any
-// other attempt, it picks the run of the same flow that started closest in time.
+// runsOf finds the runs in history that the given delivery attempts belong to. A run matches if it recorded one of the attempts. If an
+// attempt fits none of the runs found so far, runsOf adds the run of the same flow that started closest in time.
 func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 	for _, r := range runs {
 		if slices.ContainsFunc(hops, func(h adminapi.Hop) bool { return r.hasCall(&h) }) {

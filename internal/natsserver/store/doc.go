@@ -3,7 +3,7 @@
 //	dispatchers --(4222, TLS, password)--> Server <--(6222, TLS)--> its peers
 //	probes -------(8222, /healthz)------->   |
 //	                                         v
-//	                                   Config.Dir, synced before each confirmation
+//	                                   Config.Dir, synced to disk before each publish ack
 //
 // Even a single server runs in clustered mode, because the files of a standalone server cannot join a cluster later. See grow.go
 // for growing from one server to three.

@@ -21,7 +21,9 @@ import (
 // consumers. With interest retention, the new replica would see no consumers and drop the records. So we switch each stream to limits
 // retention during the copy:
 //
-//	interest, one copy --> limits, three copies, growingKey --> (all are current) --> interest, three copies
+//	at first:                        one replica, interest retention
+//	during the copy:                 three replicas, limits retention, growingKey in the stream's metadata
+//	once all replicas have the data: three replicas, interest retention
 //
 // Limits retention keeps acked records, and clients would mistake those for unacked ones. So clients cannot log in until the copy ends.
 // Progress is saved in the streams' configurations, so the copy resumes after a restart.

@@ -1,9 +1,8 @@
 // Package replay runs one captured event through its flow again, on this machine, and reports the outcome.
 //
-//	file --> capture.Read -------> the event --HTTP--> entry --> the step that failed --> ...
-//	    '--> manifest.LoadCapture --> table --> amend.go: no retries, and no calls to remote steps
-//	                                                  |
-//	         the hops, dead letters and steps of a process of its own --> report.go
+//	capture file --+--> manifest.LoadCapture --> amend.go turns off retries and remote calls --> standalone.Run runs the flow
+//	               '--> capture.Read --> the event is posted to that flow, at the step where it failed (if any)
+//	                                       --> report.go prints the delivery attempts and dead letters
 //
 // A replay uses a temporary data folder and free ports. It sends nothing to other machines unless Config.Remote is set.
 //

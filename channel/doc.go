@@ -54,7 +54,7 @@
 //
 // Some exported names use older terms:
 //
-//	Kept      stored as a dead letter                   Held               of a removed flow, and awaiting a decision
+//	Kept      stored as a dead letter                   Held               left by a removed flow, and awaiting a decision
 //	SetAside  waiting in a side log                     Subscription.Part  a step's position in its flow
 //	Spill     stored in the middle of a chain           join.Claim         a lease
 //	Retain    stored for a replay                       join.LetterRole    an event that acts as a signal

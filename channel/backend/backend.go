@@ -209,8 +209,9 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest asks the subscription to call wake() once, when Receive may have something to return. It replaces any earlier callback. If Rest
-	// returns false, it has declined and wake() will never run. The caller must then call Receive, which may block.
+	// Rest asks the subscription to call wake() once, when Receive may have something to return. It replaces any earlier callback. Rest
+	// returns true only if Receive would block now. If it returns false, wake() will never run. The caller must then call Receive, which
+	// may block.
 	//
 	// The callback may run on any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
@@ -228,8 +229,9 @@ type Leader interface {
 	//
 	// When a term ends, the caller must ack its records or close the subscription. Unacked records may block the next leader.
 	//
-	// An implementation must choose a leader even for an empty log, and must not wait for the broker in Term. A wrapper returns known ==
-	// false if the subscription that it wraps is not a Leader.
+	// An implementation must switch to a never-used ID whenever another consumer may have received records. It must choose a leader even
+	// for an empty log, and must not wait for the broker in Term. A wrapper returns false if the subscription that it wraps is not a
+	// Leader.
 	Term() (term uint64, known bool)
 }
 

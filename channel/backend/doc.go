@@ -5,10 +5,10 @@
 //	                  |                                 ^
 //	                  v                                 |
 //	Publish --> [ log: r1 r2 r3 r4 r5 ... ] --> group A: cursor --> member A1 --> Receive ... Ack
-//	  nil =            |                    |                   \-> member A2 --> Receive ... Ack
-//	durable            |                    \-> group B: cursor --> member B1 --> Receive ... Ack
+//	(returns nil       |                    |                   \-> member A2 --> Receive ... Ack
+//	once durable)      |                    \-> group B: cursor --> member B1 --> Receive ... Ack
 //	                   |
-//	             Seal: no more
+//	             Seal: rejects further records
 //
 // A record stays until every group that existed when it was stored has acked it. There is no Nack: the caller retries by itself,
 // and may hold a delivery for as long as it wishes. Implementations hide broker details, such as the heartbeats that prevent

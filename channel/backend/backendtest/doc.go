@@ -1,13 +1,13 @@
 // Package backendtest is the conformance suite for implementations of backend.Backend. Its tests, called properties, are
 // independent of the broker.
 //
-//	Run --+-- together: one Harness, properties in parallel, each on logs of its own
+//	Run --+-- together: one Harness, properties in parallel, each with its own logs
 //	      |        property -- Connect -- backend A --\
 //	      |                 -- Connect -- backend B ---+--> broker
 //	      |                 -- Kill(A), Cut(B), Mend(B)
 //	      +-- alone: a Harness for each property, one after the other
 //	      |        property -- Connect ... Restart
-//	      +-- at the end: no goroutine is left
+//	      +-- at the end: check for leaked goroutines
 //
 // A backend runs the suite like this:
 //

@@ -2,12 +2,12 @@
 // without confirmation, an ack is lost, or a record arrives twice. Tests use it to run the engine against misbehaving brokers,
 // and to check that backendtest detects such faults.
 //
-//	caller --> Backend -- Plan(Call{Publish, n: 7, ...}) = Fault --> inner backend
-//	               |         Fail              nothing reaches the inner one; an error
-//	               |         LoseConfirmation  it is done; an error all the same
-//	               |         Drop              nothing is done; success all the same
-//	               |         Duplicate         it is done twice
-//	               \-- Calls, Faults           Delay, with any of them, comes first
+//	caller --> Backend: asks the Plan for this call's Fault --> inner backend
+//	             Fail              skips the call, and returns an error
+//	             LoseConfirmation  makes the call, but returns an error
+//	             Drop              skips the call, but reports success
+//	             Duplicate         makes the call twice
+//	             Fault.Delay       waits before any of these actions
 //
 // A plan is deterministic: the fault of a call depends on its operation and on how many calls of
 // that operation there were before, not on time. The package has no goroutine and no clock of its

@@ -16,8 +16,8 @@ import (
 //
 //	fetcher --> cursor (partition 0): tracker, buffer --\      /--> member of this process
 //	fetcher --> cursor (partition 1): tracker, buffer ---+----+---> member of this process
-//	                                     ^    |           \    \--> remote member: offsets, sent
-//	                                acks-/    \--> commits             through the fleet topic
+//	                                     ^    |           \    \--> member of another process (gets only the offsets,
+//	                                acks-/    \--> commits             through the coordination topic)
 //
 // Consumers in this process are preferred, because reaching the others takes a message through Kafka. All records of an Ordered log go to
 // one consumer, until that consumer leaves or another process becomes the leader. localGroup.mu guards all fields.

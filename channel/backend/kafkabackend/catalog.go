@@ -15,10 +15,9 @@ import (
 // catalog is the list of all logs and groups. It is stored in a compacted topic with one partition. Every process reads that topic, so all
 // see the same changes in the same order. Here, processes A and B both try to create log X:
 //
-//	claim of log X, by A  ---> [ ... | X/A | X/B | delete X | ... ]
-//	claim of log X, by B  ------------------^
-//	                            X/A came first: it is log X for all, until
-//	                            "delete X"; X/B never is.
+//	offset 10   A claims X   A was first, so all processes use this entry
+//	offset 11   B claims X   ignored
+//	offset 12   delete X     cancels both claims
 //
 // To create a log, a process appends an entry, called a claim. If several processes claim the same name, the claim with the lowest offset
 // wins, so no compare-and-set is needed. A deletion cancels all claims before it. Groups work the same way.
@@ -43,8 +42,8 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once Kafka has lost the newest records of the catalog topic. We write the lost entries back, possibly at lower
-	// offsets than before. So while this is set, we accept entries whose original offset (Birth) is higher than their current one.
+	// truncated is set once Kafka has lost the newest records of the catalog topic. Kafka then reuses their offsets, so an update of an
+	// entry may get a lower offset than the original had (logEntry.Birth). We accept such an update only while truncated is set.
 	truncated bool
 	makers    makers
 }

@@ -1,20 +1,20 @@
 // Package kafkabackend stores logs in Kafka. docs/design/kafka.md explains the design. Package internal/transport is the Kafka
 // client, and its doc explains why no existing client is used.
 //
-//	            catalog topic (compacted)          which logs and groups there are; sealed or not
+//	            catalog topic (compacted)          lists the logs and groups, and which logs are read-only
 //	            fleet topic                        messages between the processes that share groups
 //	log      -> topic {prefix}.{ns}.{name}.{id}    CloudEvents in binary mode
-//	group    -> consumer group without members     positions, as plain commits
+//	group    -> consumer group without members     stores the committed offsets
 //
-//	Publish -> producer (2 lanes a broker) -> topic -> fetcher (6 lanes a broker) -> cursor of each
-//	             group commit                            long polls                    partition
+//	Publish -> producer (one per broker) ---> topic -> fetcher (one per broker) ---> cursor of each
+//	             batches records                         long polls                    partition
 //	                                                                                      |
-//	            Ack -> tracker: contiguous prefix + acks above it <- assigner, in the leader's process
+//	            Ack -> tracker: records which offsets are acked <--- assigner, in the leader's process
 //	                       |                                                |               |
 //	                       v                                                v               v
 //	                   commit: offset + metadata                   member (Receive)    members of other
-//	                                                                                   processes, by grants
-//	                                                                                   in the fleet topic
+//	                                                                                   processes, which get offsets
+//	                                                                                   through the fleet topic
 //
 // The number of connections does not depend on the number of logs: we open up to 4 per broker for
 // short requests, 2 to produce and 6 to fetch. Two more read Sidestep's internal topics.
@@ -35,12 +35,12 @@
 // Besides the transport's goroutines, the following run, at most until the Backend is closed:
 //
 //	TopicReader.Run       reads the catalog and, once this process has joined, the fleet topic
-//	remover.run           removes records that all groups have settled
+//	remover.run           removes records that all groups have acked
 //	peers.heartbeat       tells the other processes that this one is alive
 //	Backend.refresh       looks for partitions that were added
-//	retentionChecker.run  checks that topics keep unsettled records
-//	Batcher.loop          runs while requests wait: commits, changes of the catalog, messages
-//	localGroup.retire, assigner.load, cursor.findLeader   one step each of a change of leaders
+//	retentionChecker.run  checks that topics keep unacked records
+//	Batcher.loop          sends queued commits, catalog changes and messages to other processes
+//	localGroup.retire, assigner.load, cursor.findLeader   short-lived; run when a group or partition changes leaders
 //
 // Locks, in the order in which they are taken: peers, localGroup (which guards its assigner,
 // cursors and members), transport.Fetcher.

@@ -13,8 +13,8 @@ import (
 // each log at its next EnsureLog:
 //
 //	catalog is missing       any process that reads it recreates it
-//	catalog was replaced     all known logs are forgotten, and all groups end
-//	log is not in catalog    ErrLost, until EnsureLog has made the log
+//	catalog was replaced     all known logs are forgotten, and their subscriptions end
+//	log is not in catalog    calls return ErrLost until EnsureLog recreates the log
 //	catalog lost records     all known logs are kept, and written back: see purged.go
 //
 // A recreated topic has the same name as before, so we recognize it by its new Kafka topic ID.

@@ -11,11 +11,12 @@ import (
 
 // membership tracks which processes (peers) are alive, and which groups they are in. Its only input is the coordination topic, which all
 // processes read. It has no clock and does no I/O, so all processes reach the same state at each offset. This example shows the messages
-// about two peers, J and P, and below them who leads group g1:
+// about two peers, J and P, and who leads group g1 after each:
 //
-//	join J  enter J {g1}  enter P {g1}  beat P  beat J  ...  expel J   exit P {g1}
-//	        J leads g1    the members of g1 are J, P; one of them        nobody does
-//	                      leads: the highest hash(peer, group); see also partitions.go
+//	J enters g1     J leads
+//	P enters g1     the peer with the higher hash(peer, group) leads; see also partitions.go
+//	J is expelled   P leads
+//	P exits g1      nobody leads
 //
 // Old messages expire, so a joining process cannot rebuild this state from the topic. Every peer therefore answers a join with the full
 // list of its groups, called an announcement. Likewise, a group's new leader learns from the members which records they hold (see role).

@@ -19,11 +19,11 @@ import (
 
 // Other programs may read our topics with their own groups, of any kind. Records that they have not read yet are not deleted:
 //
-//	a position in the topic                            records from that position on are kept
-//	members that read the topic, but no position yet   all records are kept, with a warning
-//	a group that we cannot fully inspect               all records are kept, with a warning
-//	a share group that nobody uses any more            treated like any other group, with a warning
-//	none of these                                      the group does not read this topic
+//	the group has committed an offset in the topic   records from that offset on are kept
+//	it reads the topic, but has not committed yet    all records are kept, with a warning
+//	we cannot fully inspect it                       all records are kept, with a warning
+//	it is a share group that nobody uses any more    it is treated like any other group, with a warning
+//	none of these                                    it does not read this topic, and is ignored
 
 // clusterDescribe is the authorized-operations bit for Describe on the cluster, which is needed to list all groups.
 const clusterDescribe = 1 << 8

@@ -15,10 +15,10 @@ import (
 //
 // The leader is computed from the group's ID. That ID therefore starts with partition 0's group ID, followed by the partition number:
 //
-//	k7q…                 partition 0   led by a, whose rank is the highest, as in any group
-//	k7q…-1-m2x…          partition 1   led by b
-//	k7q…-2-p9d…          partition 2   led by c
-//	k7q…-3-a4r…          partition 3   led by a
+//	k7q…                 partition 0   led by process A, which has the highest hash
+//	k7q…-1-m2x…          partition 1   led by process B
+//	k7q…-2-p9d…          partition 2   led by process C
+//	k7q…-3-a4r…          partition 3   led by process A
 //
 // Older releases would pick these leaders by hash. That causes no conflict during an upgrade, because they never join these groups.
 

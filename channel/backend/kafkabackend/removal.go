@@ -17,8 +17,8 @@ import (
 //	first record                                             last record
 //	 |-- removed --|--------- kept ---------------------------|
 //	               ^          ^             ^
-//	               |          group a       where the topic ended when it was last looked at
-//	               group b, or the consumer group of another program
+//	               |          faster group  end of the topic at the previous cleanup
+//	               offset of the slowest group, which may belong to another program
 //
 // For each log, only one process deletes records, to avoid duplicate requests.
 

@@ -13,8 +13,8 @@ const (
 	minInSync      = "min.insync.replicas"
 )
 
-// raiseMinInSync sets min.insync.replicas on new topics to the replication factor minus one. With Kafka's default of 1, the failure of one
-// broker could lose confirmed records.
+// raiseMinInSync raises min.insync.replicas to the replication factor minus one, on new topics with three or more replicas. With Kafka's
+// default of 1, the failure of one broker could lose confirmed records.
 //
 // We cannot always set this when we create a topic: we may not know the replication factor yet, or the cluster may reject the setting.
 func (b *Backend) raiseMinInSync(made []createtopics.ResponseTopic) {

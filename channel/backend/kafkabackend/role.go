@@ -4,13 +4,14 @@ package kafkabackend
 // I/O. Its methods return the actions that the caller must perform.
 //
 //	out --enter--> entering --> in --resign--> resigning --> resigned --exit--> exiting --> out
-//	                             \----------- exit, if it does not lead ----------/
+//	                             \----------- exit, if not the leader ------------/
 //
 // A group's leader runs an assigner, which hands out records and commits offsets. Two assigners must never be active at once. So when a
 // message in the coordination topic makes another process the leader, the handover goes like this:
 //
 //  1. The old leader stops its assigner and makes a final commit. If it wants to leave the group, it stays a member until that is done.
-//  2. Each member, including the old leader, sends the new leader a hello message that lists its unacked records.
+//  2. Each member, including the old leader, sends the new leader a hello message that lists its unacked records. A member that has led
+//     before must finish its final commit first.
 //  3. The new leader starts its assigner once every process that was a member at the change has sent a hello or left. A member that takes
 //     too long is declared dead. If the new leader has led before, it also waits for its own final commit.
 //

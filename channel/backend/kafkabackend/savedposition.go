@@ -14,9 +14,9 @@ import (
 // that by committing every hour. But if Sidestep were down for over a week, acked records would be redelivered. So we also back up each
 // group's offsets in the catalog, where they do not expire:
 //
-//	commit    every 20 ms                          used if it exists
-//	catalog   when a group becomes idle, every 5 minutes while it is busy,
-//	          and when a leader retires            used if the commit has expired
+//	Kafka commit     written at most every 20 ms; used if it exists
+//	catalog backup   written when a group becomes idle, every 5 minutes while it is busy, and when its leader steps down;
+//	                 used if the commit has expired
 //
 // An outdated commit or backup is safe to use. It only lacks the latest acks, so records may be redelivered, but are never skipped.
 

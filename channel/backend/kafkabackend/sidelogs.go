@@ -11,9 +11,9 @@ import (
 
 // A side log has an ordinary catalog entry, which also holds the unique IDs of its main log and its consumer group:
 //
-//	log default/greet-0        incarnation i1
-//	group 6ba7b810             of i1, id g1
-//	log default/greet-0//...   of i1, id g1     <- exists as long as both do
+//	main log   default/greet-0        has the ID i1
+//	group      6ba7b810               has the ID g1, and belongs to i1
+//	side log   default/greet-0//...   belongs to i1 and g1
 //
 // A side log counts as deleted as soon as its main log or its group is gone from the catalog. So even an old release that knows nothing of
 // side logs deletes them. Their topics and entries are cleaned up afterwards, by the deleting process or later by another one.

@@ -9,9 +9,9 @@ import (
 // the broker if each created them all. So only the first process to add a log to the catalog (to "claim" it) creates its topic. That
 // process then sets Made in the log's entry, and the others wait for this:
 //
-//	A  claim ----> topic made ----> "made"
-//	B  finds A's claim ....................> goes on
-//	C  finds A's claim ...> A is not heard of for AckWait: makes the topic, "made"
+//	process A   claims the log --> creates the topic --> sets Made
+//	process B   sees A's claim --> waits until Made is set
+//	                           --> if A is silent for AckWait: creates the topic and sets Made itself
 //
 // The creating process may die, so the others wait only while it keeps writing to the catalog. If it has written nothing since we
 // connected, it may be long dead, and we do not wait at all.

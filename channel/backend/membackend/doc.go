@@ -3,8 +3,8 @@
 //
 //	Store --+-- log "ns/a" -- records  r1 r2 r3
 //	        |                   |
-//	        |                   +-- group X: pending {r2, r3}, and their holders
-//	        |                   +-- group Y: pending {r3}
+//	        |                   +-- group X: unacked {r2, r3}, and which subscription has each
+//	        |                   +-- group Y: unacked {r3}
 //	        +-- log "ns/b" ...
 //
 //	Backend (one process's connection) -- Subscription (a member) -- Receive, Ack

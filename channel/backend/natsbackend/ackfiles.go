@@ -18,8 +18,8 @@ import (
 // in its memory and would be lost in a crash. We therefore also write acks to our own files. These files are not synced, because
 // a lost ack only causes a redelivery.
 //
-//	ack --> acks-1, acks-2, acks-3 ...   a file for every ackFileTime
-//	          \--> deleted when the server has settled all records in it
+//	ack --> acks-1, acks-2, acks-3 ...   a new file is started every ackFileTime
+//	          \--> a file is deleted once the server has processed all its acks
 //
 // After a restart the process reads the files. If the server redelivers a record listed there, the process just acks it again.
 const (

@@ -14,7 +14,7 @@ import (
 // data becomes the payload. Two headers may be added:
 //
 //	Nats-Msg-Id    for deduplication, if the record has a Dedup
-//	sidestep-key   the key, percent-encoded, unless ce-partitionkey says it
+//	sidestep-key   the key, percent-encoded, unless ce-partitionkey already holds it
 //
 // This file encodes and decodes the header block itself. The client library keeps headers in a map, which loses their order and
 // costs an allocation per header on every delivery. See wire for how the block bypasses the library.

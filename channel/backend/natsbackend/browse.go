@@ -18,8 +18,8 @@ import (
 // Browse lists the unacked records of a side log. Acked records are removed from such a log, so it simply lists all messages on the log's
 // subject. It asks the server for the subject's first message at or after a given sequence, and sends several such requests in parallel:
 //
-//	sequences  41 42 43 44 45 46 47 48      requested from 41, 42, 43 and 44 at once
-//	records    a     b        c     d       answers: a, b, b and c; the next request is from 47 on
+//	sequences  41 42 43 44 45 46 47 48      four parallel requests start at 41, 42, 43 and 44
+//	records    a     b        c     d       they return a, b, b and c, so the next batch starts at 47
 //
 // If the NATS server is embedded in this process, Browse sends no requests, and reads the server's store directly.
 const (

@@ -16,9 +16,9 @@ import (
 // records that no consumer wants. So Publish must fail while a consumer is missing. To tell such a loss from an intended deletion,
 // DeleteGroup leaves a note in the catalog:
 //
-//	the server announces a deletion --> doubt --> Publish looks for the consumer before it sends
-//	a member or Lag misses its consumer -------------> missing, with a note: ErrNotFound
-//	                                                   missing, without:     ErrLost, until EnsureLog has made it
+//	the server announces a deletion            Publish checks that the consumer exists before it sends
+//	a consumer is missing, and has a note      its group was deleted: subscriptions and Lag return ErrNotFound
+//	a consumer is missing, and has no note     it was lost: calls return ErrLost until EnsureLog recreates it
 //
 // An embedded server needs none of this, because no outside client can connect to it and delete a consumer.
 

@@ -2,11 +2,11 @@
 // docs/design/jetstream.md for how logs map to streams, and why.
 //
 //	Publish --> binding: headers + payload --> publisher --> client library --> wire --> server
-//	                                              ^ confirmation, by its inbox             |
-//	Receive <-- member <-- hand <-- deliveries <------------ client library <-- wire <-----+
-//	              |  window, pulls, held records, +WPI                                     ^
-//	              +--> Ack, -NAK, requests for more ---------------------------------------+
-//	EnsureLog, Seal, ... --> catalog (which logs there are, leases), shard (a stream's subjects)
+//	                                              ^ gets the server's confirmation         |
+//	Receive <-- member <-- Backend.hand (routes messages) <- client library <-- wire <-----+
+//	              |  tracks unacked records and open pull requests                         ^
+//	              +--> acks, nacks, in-progress notices, pull requests --------------------+
+//	EnsureLog, Seal, ... --> catalog (list of logs, leases), shard (a stream's subjects)
 //
 // A record is stored as a message of the CloudEvents NATS protocol binding, or in a packed form if the binding cannot express it.
 // The wire type passes header blocks through the client library as payload. The dialer type opens the library's connections, and

@@ -13,9 +13,9 @@ import (
 // A server may restart without its files, for example in a container without a volume. The catalog is then missing, or another
 // process has already recreated it. Either way, all logs that this process knows are lost:
 //
-//	catalog made at another time --> all known logs are lost, their members end
-//	                                    |
-//	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
+//	the catalog was recreated   all known logs are marked as lost, and their subscriptions end
+//	Publish, Subscribe          return ErrLost for a lost log
+//	EnsureLog                   recreates the log's groups, then its catalog entry, and clears the mark
 //
 // We recognize a recreated catalog by its new creation time (see foundedAt). A server that is merely slow does not change that time, and so
 // causes no false alarm. Each process then recreates the logs that it needs. If another process has already recreated a log, only the

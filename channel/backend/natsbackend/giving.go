@@ -13,7 +13,7 @@ import (
 
 // A member can forward a record to another member of its group, bypassing JetStream:
 //
-//	broker --record--> member A --the record, and where its ack goes--> member B --ack--> broker
+//	broker --record--> member A --record and ack subject--> member B --ack--> broker
 //
 // The broker accepts an ack from any client. If B has closed or the message is lost, the record is redelivered after AckWait.
 //

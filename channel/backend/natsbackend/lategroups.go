@@ -14,9 +14,9 @@ import (
 // compares with all other subjects. With thousands of channels most are idle, so on an embedded server both can be created
 // lazily, when the log gets its first record:
 //
-//	EnsureLog, EnsureGroup --> lateLogs <-- Subscribe: the member waits there
-//	                               |
-//	Publish -----------------------+--> subject, consumers --> the members ask for records
+//	EnsureLog, EnsureGroup   note the log and its groups in memory (lateLogs)
+//	Subscribe                returns a subscription that waits for its consumer
+//	first Publish            creates the subject and the consumers; the waiting subscriptions start to pull records
 //
 // A restart forgets the groups that have no consumer yet. That is harmless: their log is still empty, and the next start creates them again
 // (see Config.LateGroups).

@@ -18,7 +18,7 @@ import (
 //	waiting --lease--> recovering --all unacked records arrived--> delivering
 //	   ^                   ^                                         |   |
 //	   |                   +---- a delivery went missing ------------+   |
-//	   +------------------------- lease lost, or yielded ----------------+
+//	   +----------------------- lease lost or handed over ---------------+
 //
 // Only one member of a group holds the lease at a time. The lease outlasts AckWait, so by the time a dead leader's lease expires,
 // all its unacked records are due for redelivery.

@@ -12,13 +12,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// By default, a namespace's quota equals the store's remaining free space. In an empty store of 100 GB, the first namespace can fill 50 GB,
-// the next one 25 GB, and so on. There is thus always space for another. SetQuota can set a fixed limit instead.
+// By default, a namespace reaches its quota when it uses more bytes than the store has free. It can thus fill at most half of the store,
+// which leaves space for the others. If there is only one namespace, it may fill the whole store. SetQuota can set a fixed limit instead.
 //
-//	every 5 s: is more in use than free? --no--> nobody can have too much
+//	every 5 s: is the total usage above the quota? --no--> no namespace can be over its quota
 //	                  |yes
 //	                  v
-//	           usageByNamespace: bytes per namespace  --> spent --> Room
+//	           compute each namespace's usage --> Room returns an error for the namespaces over their quota
 const (
 	// quotaTick is how often watchQuotas checks whether usage must be computed.
 	quotaTick = 250 * time.Millisecond

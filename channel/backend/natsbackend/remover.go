@@ -15,7 +15,7 @@ import (
 
 // DeleteIf must block writes while it checks that a log is empty. We call this block a fence, and set it in two steps. First we mark the
 // log in the catalog. Then we remove the subjects of the log and its side logs from their streams. Without the mark, a publisher would just
-// add the missing subject back.
+// add the missing subject back. That is also how the subjects return once the fence is removed.
 //
 // Another process may remove the fence just as we delete the log. Both compare-and-swap the catalog entry, so only one succeeds.
 

@@ -21,19 +21,19 @@ import (
 
 // The server's directory has this layout:
 //
-//	jetstream/ACCOUNT/streams/STREAM/meta.inf   its configuration
+//	jetstream/ACCOUNT/streams/STREAM/meta.inf   the stream's configuration
 //	                                 meta.sum   the checksum of meta.inf
-//	                                 msgs/      its records
+//	                                 msgs/      the stream's records
 //	                                 obs/CONSUMER/meta.inf, meta.sum
-//	                                              o.dat, its position
+//	                                              o.dat   the consumer's delivery and ack state
 //
 // The server replaces meta.inf and then meta.sum, in two atomic steps. If it dies in between, the next start skips that stream or
 // consumer and only logs a warning (nats-server 2.15, Account.EnableJetStream). A recreated stream then has no consumers, so the
 // old records are dropped. Clustered servers are not affected, because the cluster's own log lists the streams.
 
-// repairFiles fixes what a crash may have left in dir: outdated checksums, and half-created or half-deleted consumers. Call it before the
-// server starts. It fails if a stream's configuration is unreadable, because the server would otherwise start without that stream's
-// records.
+// repairFiles fixes what a crash may have left in dir. Call it before the server starts. It rewrites outdated checksums, and removes
+// half-created or half-deleted consumers, which no client relies on. It fails if a configuration is unreadable, because the server would
+// otherwise start without that stream's records.
 func repairFiles(dir string, log *slog.Logger) error {
 	streams, err := streamFolders(dir)
 	if err != nil {

@@ -69,8 +69,8 @@ func (m *member) adopt(ctx context.Context, c *jetstream.ConsumerInfo, last uint
 			}
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			// A record read directly from the stream comes without an ack subject, so we build one. It must contain the consumer's latest
-			// delivery number. With an older number, the replicas that still count the record as unacked would ignore the ack.
+			// A record read directly from the stream comes without an ack subject, so we build one. It must contain a recent delivery
+			// number, or the replicas that still count the record as unacked would ignore the ack.
 			meta, reply := metadata{sequence: d.Offset, delivered: 2, stored: d.Stored}, m.ackSubject(d.Offset, c.Delivered.Consumer)
 			if m.err == nil && !m.handleDuplicate(reply, meta) {
 				visit(&holding{m: m, meta: meta, reply: reply, touched: time.Now(), msg: &nats.Msg{Subject: "adopted", Data: appendPacked(nil, &d.Record)}})

@@ -10,12 +10,11 @@ import (
 
 // Records are encoded in the binary mode of the CloudEvents Kafka protocol binding: key, value, and one header per attribute.
 //
-//	backend.Record                     Kafka
-//	ce-name: percent-encoded  <-->  ce_name: UTF-8     (values encoded in the way the
-//	                                                    HTTP binding says)
-//	name: value               <-->  name: value        (content-type and all others)
-//	ce_name, :name, ce-name   <-->  :name: value       (headers the first two lines would
-//	   encoded otherwise                                confuse; no token has a colon)
+//	backend.Record                  Kafka            used for
+//	ce-name: percent-encoded  <-->  ce_name: UTF-8   attributes whose value is encoded as the HTTP binding specifies
+//	name: value               <-->  :name: value     other headers that start with "ce-", "ce_" or ":"; the colon escapes them
+//	                                                 (no valid HTTP header name contains a colon)
+//	name: value               <-->  name: value      all remaining headers, such as content-type
 //
 // Encoding a record and decoding it again gives exactly the original. When we read another client's record, "ce_name" headers become
 // "ce-name" headers, and ordinary headers stay as they are.

@@ -3,11 +3,11 @@
 // their meaning.
 //
 //	Cluster ---> Broker ---> 4 connections for short requests
-//	   |            |------> producer: 2 requests under way, each with all waiting records
-//	   |            '------> Fetcher: long polls for all partitions at once, in 6 lanes
-//	   '---> which broker leads a partition, or coordinates a consumer group
+//	   |            |------> producer: batches the waiting records, with up to 2 requests in flight
+//	   |            '------> Fetcher: long polls for all partitions at once, in 6 parallel loops (lanes)
+//	   '---> metadata: which broker leads a partition, or coordinates a consumer group
 //
-//	TopicReader reads a topic of one partition, in order and without end
+//	TopicReader continuously reads a single-partition topic, in order
 //
 // # Why there is a transport of our own
 //
@@ -27,9 +27,9 @@
 //
 // All goroutines are started through the Goroutines passed to New, and stop when the Cluster's context ends:
 //
-//	lane.work         one fetch lane: a long poll, then handing out the records, and again
+//	lane.work         a fetch loop: sends long polls, and passes the records to the readers
 //	producer.work     runs while records wait to be stored
-//	Batcher.loop      runs while requests wait: lookups of topics and offsets
+//	Batcher.loop      sends queued lookups of topics and offsets
 //	TopicReader.Run   is run by the TopicReader's owner
 //
 // Errors wrap the errors of package backend. Callbacks are never called with a lock of this package held.

@@ -14,10 +14,10 @@ import (
 // Fetcher reads the partitions that one broker leads. It runs a fixed number of fetch loops, called lanes, each with its own connection. A
 // lane sends one long poll at a time, which may cover thousands of partitions.
 //
-//	set ---> ready ---> lane 0: long poll 5 s    [ idle readers, nearly all of them    ]
-//	                    lane 1: long poll 1 s    [ readers with recent records         ]
-//	                    lane 2: ...                  | lane 0 adopts them when it
-//	                    lane 5: long poll 10 ms      v begins its next poll
+//	Set --> queue of partitions to read --> lane 0: timeout 5 s     idle partitions (usually nearly all)
+//	                                        lane 1: timeout 1 s     lanes 1 to 5: recently added or active partitions
+//	                                        ...
+//	                                        lane 5: timeout 10 ms
 //
 // We need several lanes because a partition cannot be added to a poll that is in flight. With one lane, a partition that we want to read
 // now could wait 5 s for that poll to end. With several, it goes to the next free lane. The last lanes have very short timeouts, so one of

@@ -4,9 +4,9 @@
 //	config-sidestep --controller--> State (sidestep-state) --> dispatchers
 //	                     |                                        |
 //	                     '----> Servers <-------------------------'
-//	                               |-- embedded: the store's Service, with its password
-//	                               |-- nats, kafka: the servers named there, with Secrets as files
-//	                               '-- payloads: the store's, or the URL named there
+//	                               |-- embedded: the built-in store's Service, with its password
+//	                               |-- nats, kafka: the configured servers, with their Secrets copied to files
+//	                               '-- payloads: the built-in store, or the configured URL
 //
 // # Decisions
 //

@@ -5,7 +5,7 @@
 //	KIngresses -----------+
 //	EndpointSlices of ----+--> informers --> find (pure) --> table of hosts <-- Choose, for each event
 //	revisions             |                       |
-//	channel.Table --------'                       '--> each server is probed, once
+//	channel.Table --------'                       '--> each server is probed before it is used
 //
 // # Conditions for a direct call
 //

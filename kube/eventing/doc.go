@@ -1,13 +1,13 @@
 // Package eventing implements Knative Brokers of the class Sidestep, their Triggers, and SidestepWorkflows on top of SidestepChannels.
 //
 //	Broker default --> SidestepChannel default-kn-broker, spec.broker
-//	      ^                  | address, policies, conditions
+//	      ^                  | status: address, policies, conditions
 //	      '------------------'
 //	Trigger a      --> SidestepChannel a-kn-trigger, spec.trigger: its filter and subscriber
-//	      ^                  | whether every dispatcher has it
+//	      ^                  | status: whether every dispatcher knows the Trigger
 //	      '------------------'
-//	Workflow order --> SidestepChannel order, spec.workflow: its last valid definition, with addresses
-//	               '-> SidestepChannel order-schedule-kn-trigger, spec.trigger: the events that it wants of its Broker
+//	Workflow order --> SidestepChannel order, spec.workflow: its last valid definition, with its targets' addresses
+//	               '-> SidestepChannel order-schedule-kn-trigger, spec.trigger: selects the Broker events that start runs
 //
 // The channels' logs are managed by package reconcile, not here. Brokers of other classes and their Triggers are ignored.
 //

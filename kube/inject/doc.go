@@ -3,11 +3,11 @@
 //	Pod, labelled sidestep.dev/inject: "true"
 //	        |
 //	        v
-//	API server --> Webhook --> Inject (pure): the container, its volumes
+//	API server --> Webhook --> Inject (pure): adds the sidecar's container and volumes
 //	                  |
-//	                  '--> Keeper: ConfigMap sidestep-trust in the pod's namespace
+//	                  '--> Keeper: creates the ConfigMap sidestep-trust in the pod's namespace
 //
-//	Secret sidestep-slip-key ------> Keeper --public halves--> each ConfigMap
+//	Secret sidestep-slip-key ------> Keeper --public keys----> each sidestep-trust ConfigMap
 //	Secret sidestep-injector-tls --> Keeper --certificate----> the webhook's server
 //	                                        --caBundle-------> MutatingWebhookConfiguration
 //

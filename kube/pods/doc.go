@@ -4,11 +4,9 @@
 //
 //	Services ----------+
 //	EndpointSlices ----+--> informers --> Watcher --> Find (pure) --> Found
-//	Pods --------------+      |                                         |
-//	                          | unused fields are dropped               v
-//	                          '-- on their way into memory   colocate.Map, and which step
-//	                                                         wants payloads by reference,
-//	                                                         or is behind a proxy
+//	Pods --------------+    (cache only the                             |-- which steps share a pod (colocate.Map)
+//	                        fields that we use)                         |-- which steps take payloads by reference
+//	                                                                    '-- which steps are behind a proxy
 //
 // # Conditions for using a pod
 //

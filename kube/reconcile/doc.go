@@ -2,17 +2,17 @@
 // status. It also applies config-sidestep, rotates shared keys, scales the dispatchers, and handles rollback and uninstallation.
 //
 //	SidestepChannel --> Reconcile
-//	                      |-- positions (pure): which groups there are to be
+//	                      |-- positions (pure): decides which consumer groups should exist
 //	                      |-- backend.Admin: EnsureLog, EnsureGroup, DeleteGroup
-//	                      |-- service, addresses (pure): how it is reached
-//	                      |-- sink: where its dead letters go
-//	                      |-- Dispatchers: whether every dispatcher knows it
-//	                      |-- move: a step of the log to the backend that it belongs on
-//	                      |-- formats, template: settings that Knative does not hand on
-//	                      '-- status: written here alone, once or twice
+//	                      |-- service, addresses (pure): build the channel's Service and URLs
+//	                      |-- sink: resolves the dead letter sink
+//	                      |-- Dispatchers: asks whether every dispatcher knows the channel
+//	                      |-- move: advances the log's migration to another backend
+//	                      |-- formats, template: read delivery.format; warn if the channel differs from its channelTemplate
+//	                      '-- status: written only by this controller
 //
-//	config-sidestep --> System --> sidestep-state: the configuration in effect, for everybody,
-//	                               and the inventory, by which restored flows find their groups (restore.go)
+//	config-sidestep --> System --> sidestep-state: the configuration in effect for all processes,
+//	                               and the list of consumer groups, for flows restored from a backup (restore.go)
 //
 // # Order of operations
 //

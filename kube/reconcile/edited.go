@@ -21,9 +21,9 @@ import (
 
 // Knative updates the Subscriptions of an edited Sequence one at a time. Midway, one step may be called twice and another not at all:
 //
-//	[a, b]    the Sequence becomes [x, a, b]
-//	[x, b]    the first Subscription is changed: an event that left x would go to b
-//	[x, a, b] all agree
+//	[a, b]     the Subscriptions when the Sequence is edited to [x, a, b]
+//	[x, b]     only the first Subscription is updated, so an event would go from x to b and skip a
+//	[x, a, b]  all Subscriptions match the Sequence
 //
 // So we wait until all Subscriptions match the Sequence before we copy their changes from spec.subscribers to status.positions. While those
 // two lists differ on any channel, dispatchers pause the whole Sequence; see watch.EditMost.

@@ -28,9 +28,9 @@ import (
 // When a subscription or its channel is removed, its undelivered events move to a separate holding channel. That channel is
 // paused until an operator decides what to do with them:
 //
-//	shop/greet-0, subscription greet-0  --removed-->  shop/removed-<hash>  --the subscription is back--> to it
-//	                                                                       --resumed--> to the step
-//	                                                                       --deleted, or too old--> dropped
+//	shop/greet-0, subscription greet-0  --removed-->  shop/removed-<hash>  --subscription recreated--> events move back
+//	                                                                       --resumed--> events are delivered
+//	                                                                       --deleted or expired--> events are dropped
 
 // moveTime bounds how long one reconciliation moves events.
 const moveTime = adminTimeout / 2

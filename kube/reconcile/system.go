@@ -61,9 +61,9 @@ type Servers interface {
 // sidestep-state, which all processes follow. It also sweeps payloads and rotates shared keys. It is a manager.Runnable, and its
 // other methods are safe for concurrent use.
 //
-//	config-sidestep --> open: backends, payload store --> sidestep-state --> dispatchers
-//	                      |                                   |
-//	                      '-- fails: problem, tried again     '--> channels: where logs belong
+//	config-sidestep --> open the backends and payload store --> sidestep-state --> dispatchers
+//	                      |                                       |
+//	                      '-- on failure: report it and retry     '--> Reconciler: moves logs to their configured backends
 type System struct {
 	// Reader reads from a cache. Client talks directly to the API server.
 	Reader    client.Reader

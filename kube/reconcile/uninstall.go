@@ -34,12 +34,10 @@ const (
 
 // Uninstall keeps the controller running during an uninstall until all channels are released. It is a manager.Runnable.
 //
-//	controller starts --> finalizers on Deployment, account, roles
-//	kubectl delete -f --> CRD: channels are being deleted ---+
-//	                  '-> Deployment, account, roles: kept   v
-//	                        by their finalizers    channels released, no draining
-//	                                                         |
-//	                        finalizers removed <-------------+
+//	controller starts  --> it adds a finalizer to its own Deployment, ServiceAccount and roles
+//	kubectl delete -f  --> the CRD and the channels start terminating; the finalizer keeps the controller running
+//	                   --> the controller removes the channels' finalizers, without draining them
+//	                   --> the controller removes the finalizer from its own objects
 type Uninstall struct {
 	// Client reads from the API server. Call HoldBodies on its rest.Config before creating it.
 	Client client.Client

@@ -1,7 +1,7 @@
 // Package secrets mirrors Secrets to files. Clients reread the files whenever they connect, so changing a Secret rotates their
 // credentials.
 //
-//	Secret --get, every now and then--> Mirror --> DIR/<who>/<key> --> natsbackend, kafkabackend, S3
+//	Secret --polled--> Mirror --> DIR/<who>/<key> --> natsbackend, kafkabackend, S3
 //
 // Granted provides workflows with Secrets from their own namespaces, and keeps these only in memory.
 //

@@ -1,13 +1,11 @@
 // Package serve runs a dispatcher process in a Kubernetes cluster.
 //
-//	API server --> cache --> watch.Watcher --> table, places --> replica.Replica
-//	                 |                                        ^    ^    ^    ^
-//	                 |-- sidestep-state --> resources: backends -'    |    |    |
-//	                 |                      and payload stores ----'    |    |
-//	                 |-- Services, Pods, ... --> pods.Watcher: map -----'    |
-//	                 |-- Secret --> certificate ---> TLS --------------------|
-//	                 |-- config-features, EventPolicies --> access ----------'
-//	                 '-- config-features --> EventTypes of incoming events, if these are wanted
+//	API server --> cache --> watch.Watcher: routing table, each log's backends -------+--> replica.Replica
+//	                 |-- sidestep-state --> resources: backends and payload stores ---+
+//	                 |-- Services, Pods --> pods.Watcher: which steps share a pod ----+
+//	                 |-- Secret --> TLS certificate ----------------------------------+
+//	                 |-- config-features, EventPolicies --> access: who may send -----'
+//	                 '-- config-features --> whether to create EventTypes for incoming events
 //
 // Senders are authorized with Knative's own code (eventing's pkg/auth), which verifies tokens and applies EventPolicies. Verified
 // tokens are cached until they expire.

@@ -1,7 +1,7 @@
 // Package tunnel uses a kubeconfig to connect to the admin servers of all dispatchers in a cluster. It works like "kubectl
 // port-forward", but opens no local port.
 //
-//	adminapi.Client -- HTTP --> stream -- API server, pods/portforward --> loopback of the pod
+//	adminapi.Client -- HTTP --> stream -- API server, pods/portforward --> the admin port in the pod
 //
 // Requests carry the user's token. Dispatchers ask the API server to authenticate it, and to check the user's permissions in the
 // flow's namespace.

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// admits reports whether a sender, given as "namespace/serviceaccount", may send any event to the channel. It returns false if an
+// admits reports whether the channel accepts every event from a sender, given as "namespace/serviceaccount". It returns false if an
 // EventPolicy allows only some events, because the ingress must then check each event.
 func admits(flags feature.Flags, rules map[string]rule, c *v1alpha1.SidestepChannel, from string) bool {
 	if !flags.IsOIDCAuthentication() {

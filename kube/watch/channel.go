@@ -55,8 +55,8 @@ type Options struct {
 	Retry int
 	// Anonymous is true if OIDC is off, so that subscriptions have no identity and send no token.
 	Anonymous bool
-	// Admits reports whether a ServiceAccount may send any event to the channel. If so, its replies are published in-process. If not, they
-	// go over HTTP, so that the ingress checks each reply against the EventPolicies. A nil Admits allows everything.
+	// Admits reports whether the channel accepts every event from a ServiceAccount. If so, that account's replies are published in-process.
+	// If not, they go over HTTP, so that the ingress checks each reply against the EventPolicies. A nil Admits allows everything.
 	Admits func(c *v1alpha1.SidestepChannel, from string) bool
 	// MayWait limits how long a Sequence is paused while Knative applies an edit to its Subscriptions. It returns false when the time is
 	// up; see EditMost. If MayWait is nil, edits cause no pause.

@@ -3,12 +3,12 @@
 //	SidestepChannels ---+                                +--> Dispatcher.Apply
 //	ConfigMaps          +--> informers --> Watcher --> Table
 //	(config-features) --+                    |           +--> dispatcherstatus.Handler
-//	EventPolicies ------+                    |           +--> Places: where the logs are
-//	                                         +--> Features, for ingress
+//	EventPolicies ------+                    |           +--> Places: which backends store each log
+//	                                         +--> Features: Knative's feature flags, for the ingress
 //
 // Table is a pure function, so the controller also uses it to tell users why a subscription is unusable. It follows these rules:
 //
-//   - A reply to one of our channels is published in-process, without HTTP, if the sender may send any event there. This includes
+//   - A reply to one of our channels is published in-process, without HTTP, if it accepts every event from the sender. This includes
 //     the steps of a Sequence with OIDC on, because Knative writes EventPolicies that let each step send to the next channel.
 //   - A step's annotations are read from the copy in the channel's status (Position.Step). If there is no copy, they are read from
 //     the Service at the step's address; see KeepServices.

@@ -32,8 +32,8 @@ func (w *Watcher) setPolicy(key string, object any) (news bool) {
 	return !known || r.filtered != old.filtered || !slices.Equal(r.from, old.from)
 }
 
-// permits reports whether the channel's EventPolicies let an OIDC subject send any event. As at the ingress, the first policy that matches
-// the subject decides. If a policy is not loaded yet, permits returns false, which leaves the check to the ingress.
+// permits reports whether the channel's EventPolicies allow every event from an OIDC subject. As at the ingress, the first policy that
+// matches the subject decides. If a policy is not loaded yet, permits returns false, which leaves the check to the ingress.
 func permits(rules map[string]rule, c *v1alpha1.SidestepChannel, subject string) bool {
 	applied := make([]rule, 0, len(c.Status.Policies))
 	for _, p := range c.Status.Policies {

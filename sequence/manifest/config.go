@@ -62,8 +62,8 @@ type History struct {
 }
 
 // Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero means the
-// default, which stops a namespace when its usage equals the remaining free space, so it can fill at most half of the store. An explicit 0
-// in the file is stored as a negative value, and means no limit.
+// default, which stops a namespace when its usage equals the remaining free space. That default applies only if the free space is known and
+// there are several namespaces. An explicit 0 in the file is stored as a negative value, and means no limit.
 type Quotas struct {
 	Log, Payloads int64
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// These Service annotations are handled in this package. All others are parsed by tables.Annotations.
+// These Service annotations are read or checked in this package. All others are parsed by tables.Annotations.
 const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"

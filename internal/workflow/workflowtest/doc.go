@@ -1,8 +1,8 @@
 // Package workflowtest runs the files of package testfile against their workflows, in simulated time and in one goroutine.
 //
 //	file.go    loads a file and its workflows, as a dispatcher would
-//	world.go   the clock of a case, its servers and its Broker
-//	run.go     simulates a run's activations and its mailbox; channel.DryRun handles calls and retries
+//	world.go   simulates the clock, the servers and the Broker of a test case
+//	run.go     advances a run, and queues its callbacks and events; channel.DryRun handles calls and retries
 //	expect.go  checks the results against the expectations; compare.go describes the differences
 //	report.go  prints the results as text or as JUnit XML
 //

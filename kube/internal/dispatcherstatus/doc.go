@@ -10,8 +10,9 @@
 //	   v
 //	Answer.Has, Answer.Without
 //
-// The controller asks about a channel only while it waits for the dispatchers to catch up. The package does not import Kubernetes, because
-// the messages identify channels and subscriptions by plain strings.
+// The controller polls for a channel's state only while it waits for the dispatchers to catch up. It also uses this protocol to ask about
+// load, warnings and access to Secrets. The package does not import Kubernetes, because the messages identify channels and subscriptions by
+// plain strings.
 //
 // Goroutines: none.
 package dispatcherstatus

@@ -10,9 +10,9 @@ import (
 // cache keeps an in-memory copy of small payloads. Most payloads are delivered right away by the process that stored them, and
 // for a small payload, opening, reading and verifying the object is much of the cost.
 //
-//	in:  payload --> the store, as every other
-//	            '--> cache, which makes room by dropping the least recently used payload
-//	out: the cache if it is there, else the store
+//	write: payload --> the store, always
+//	              '--> the cache, which makes room by dropping the least recently used payload
+//	read:  from the cache if the payload is there, and otherwise from the store
 //
 // Cached data needs no verification, because it has not left the process since it was hashed. Every cached payload is also in the store, or
 // is being uploaded to it.

@@ -17,8 +17,8 @@ import (
 // A payload is followed by a trailer of hashes that verify its blocks. Both are in one object, so neither can exist without the other:
 //
 //	|  block 0  |  block 1  |  rest  | state 1 | state 2 | SHA-256 |
-//	'---------- payload, Size -------'---------- trailer ----------'
-//	  SHA256 of the claim               Blocks of the claim
+//	'--- payload, Claim.Size bytes --'---------- trailer ----------'
+//	     its hash is Claim.SHA256       its hash is Claim.Blocks
 //
 // The trailer lets a reader verify one block without reading the others. While hashing the payload, we save SHA-256's intermediate value
 // (its state, FIPS 180-4) after each block. Block i is intact if hashing it, starting from state i, gives state i+1. The last block must

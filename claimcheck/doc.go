@@ -2,22 +2,18 @@
 // signed reference with which exactly the same bytes can be read back. The store also holds small named objects that processes
 // share: notes, which expire, and notices, which do not.
 //
-//	body -- head --> Checkroom.Store --> Store.Put: payload | trailer
-//	     -- rest -'        |
-//	                       v
-//	                     Claim --> Header: a signed text --> internal header of a record
-//	                                                               |
-//	        subscriber  <-- Open: a stream, complete only if right <-- ParseHeader
-//	   its own request  <-- Handler: ranges, verified by block <-- Link: signed, expires
+//	write:    data --> Checkroom.Store --> Store.Put writes the payload and its hashes
+//	                          '----------> Claim --> Header signs it --> internal header of a record
+//	deliver:  record --> ParseHeader --> Claim --> Open --> data for the subscriber, cut short if it is corrupt
+//	download: Claim --> Link --> signed URL that expires --> Handler serves byte ranges, and verifies each block
 //
 // # The life of a payload
 //
-//	Store ----------------------------------------------> expires: its name says when
-//	   Carry: less than half of its time left? a marker -------------> renewed
-//	   Link: a marker -----> linked until
-//	   Discard: nobody else holds it, no valid link --> deleted
-//	   process died in between --> nobody deletes it --> Sweep: its time is over, no marker,
-//	                                                      no older record --> deleted
+//	Store    writes the payload, with its expiry in its name
+//	Carry    writes a marker object that extends the expiry, if less than half of the TTL is left
+//	Link     writes a marker object that keeps the payload until the download link expires
+//	Discard  deletes the payload early, when its last user is done and no link is valid
+//	Sweep    deletes any other payload, once it and its markers have expired and no unacked record predates that expiry
 //
 // A payload is stored before its record is published, renewed before the record is republished, and deleted after the record is
 // acked. A crash can therefore leave an unused object, which is swept later, but never a record without its payload.

@@ -16,10 +16,10 @@ import (
 // Ingress checks the quota with Checkroom.Room before it accepts an event. Checkroom.Store does not check it, so the answers of steps can
 // still be stored when the quota is used up. They fall under a separate limit: see share.go.
 //
-//	every 5 s: is more in use than free? --no--> no namespace is limited
+//	every 5 s: is the store more than half full? --no--> the default quota limits no namespace
 //	                  |yes
 //	                  v
-//	        list: bytes per namespace --> Room, which adds payloads stored since
+//	list the store, and add up each namespace's bytes --> Room checks these totals, plus the payloads stored since
 const (
 	// Free space is checked every quotaInterval, or sooner if new payloads have used up 1/quotaStep of the space that was free.
 	quotaInterval = 5 * time.Second

@@ -56,8 +56,7 @@ const withheld = 32 << 10
 
 // stream reads and verifies a payload from start to end.
 //
-//	store --> | handed out as it comes, hashed | withheld: read whole, hashed, then handed out |
-//	          '------------ left > withheld ---'----------------- left == 0 -------------------'
+//	payload: | all but the end: hashed and returned as it arrives | last 32 KiB: withheld until the whole payload is verified |
 type stream struct {
 	checkroom *Checkroom
 	claim     Claim

@@ -9,8 +9,8 @@ import (
 // A step may answer with its input unchanged, and that data is already stored. To avoid storing it twice, Store hashes each block of the
 // answer, and compares it with the stored hash of the input's block:
 //
-//	answer --> block by block --> all equal --------------------> the claim we have, renewed
-//	                          '-> first that differs, the kth --> put( object[0,k), that block, the rest )
+//	answer --> compare each block --> all are equal ----> reuse the input's claim, and renew it if needed
+//	                              '-> block k differs --> store the input's blocks before k, then the answer from block k on
 //
 // The comparison consumes the answer, and keeps only one block in memory. If a block differs, the answer must be stored after all. The
 // blocks before it were equal, so they are copied from the stored input. Most answers differ early, and the comparison then

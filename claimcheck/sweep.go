@@ -30,10 +30,9 @@ const (
 // Sweep deletes, from all stores, the expired payloads that no unacked record or valid download link refers to. It does not read the
 // records to find out. It relies on the rule that a payload has at least half of its TTL left whenever a record for it is published:
 //
-//	put, or renewed         published at the latest     expires
-//	-----|----------------------------|--------------------|-------> time
-//	     '-- at least half of its time remains: else it --'
-//	         is renewed first, see Carry
+//	stored or renewed      last moment to publish without renewing (see Carry)      expires
+//	--------|---------------------------------------|----------------------------------|-------> time
+//	                                                '-------- half of the TTL ---------'
 //
 // For example, a payload that expired at 10:00 can only appear in records from before 10:00. If the namespace's oldest unacked record is
 // from 11:00, the payload is unused. A stuck record thus keeps all payloads that expire after it was stored, but only in its own namespace.

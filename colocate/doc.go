@@ -1,18 +1,19 @@
 // Package colocate runs the steps of a chain that share a pod with a single request to that pod's sidecar. It implements the
 // engine's channel.Pods. docs/design/kubernetes.md explains the design.
 //
-//	Map (documents, EndpointSlices)            channel.Chain
+//	Map: which steps share a pod               channel.Chain
 //	        |                                        | Run
 //	        v  handshakes                            v
-//	pods that can be used ----------> plan: the longest run of steps that
-//	                                  pods hold, and a balance.Set of these
+//	usable pods --------------------> plan: the longest series of steps that share
+//	                                  a pod, and a balance.Set of the pods that host it
 //	                                                 |
-//	                                   slip, signed  |  Pick / HandOff
+//	                                                 |  choose a pod (Pick or HandOff)
 //	                                                 v
-//	                         POST --------------> sidecar --> step --> step
-//	                              <-------------- outcome, event, load
-//	                                                 |
-//	 channel.PodResult: completed | stopped at step k | lost | not run (call the steps directly)
+//	POST: event, signed list of steps ----------> sidecar --> step --> step
+//	answer: outcome, event, load report <------------'
+//	   |
+//	   v
+//	channel.PodResult: completed | stopped at step k | lost | not run (call the steps directly)
 //
 // The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its sidecar, and
 // stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses.

@@ -183,7 +183,8 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent falls back to the event that we sent, if the sidecar stopped after some steps and returned no event.
+// withRequestEvent falls back to the event that we sent, if the sidecar stopped after some steps and returned no event. The sidecar never
+// sends back the event that it got from us.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event

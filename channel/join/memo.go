@@ -40,7 +40,8 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		// True means that the journal has already recorded this part as consumed. Any copy that we read from now on is a duplicate.
+		// True means that the journal has already recorded this part as consumed. Any copy that we read from now on is a duplicate, for
+		// which Trim must write a new "consumed" marker; see index.unmarked.
 		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}

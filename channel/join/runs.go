@@ -12,11 +12,11 @@ import (
 // A workflow run may wait for several things at once. It therefore waits under a key of its own, called its mailbox. Each signal
 // (an answer or event) for the run is sent there. The run plus any one signal completes the join:
 //
-//	the run -----------------------------------------------> mailbox, slot 0
-//	the answer of a link or a flow ------------------------> mailbox, slot 1
-//	an event --> the key of the listens that want it --+--> mailbox, slot 1, of each run that listens to that key
+//	the waiting run --------------------------------------> its mailbox, slot 0
+//	a step's callback, or a called flow's answer ---------> the run's mailbox, slot 1
+//	an event --> stored under a key that runs listen to --> the mailbox of each listening run, slot 1
 //
-// If no run is listening for an event yet, the event stays under its own key until one does.
+// If no run is listening for an event yet, the event stays under its own key until a run listens or the event expires.
 
 // Role says what a part represents for a workflow. It is empty in ordinary joins.
 type Role string

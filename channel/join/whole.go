@@ -44,7 +44,7 @@ type Whole struct {
 }
 
 // Assemble combines one or more parts, given in arrival order, into a Whole. The names of the join's branches or event types are used to
-// label the missing parts.
+// label the missing parts. If an edit has changed their number since the parts arrived, indexes are used instead.
 func Assemble(parts []Piece, names []string) *Whole {
 	w := &Whole{First: parts[0]}
 	slots := w.First.ID.Slots()

@@ -97,8 +97,8 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		// Skip the log if we know no average record size. Also skip a log inherited from a removed step (p.from > 0), because it should not
-		// count against this step's size limit.
+		// Skip the log if we know no average record size. Also skip a log inherited from a removed step (p.from > 0), because it was filled
+		// under that step's size limit.
 		if mean == 0 || p.from > 0 {
 			continue
 		}

@@ -24,7 +24,7 @@ import (
 //	<log>//<uid>/dead-letters --> publish to <log>//<uid>/retry-redriven --> ack in dead-letters
 //
 // If the process crashes between the publish and the ack, the dead letter remains and may be redriven a second time. The engine reads
-// retry-redriven like any other retry log. On an ordered channel, the event queues behind the waiting events that have the same key.
+// retry-redriven like any other retry log. On an ordered channel, an event with a key goes to the end of that key's queue instead.
 
 // lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
@@ -228,7 +228,7 @@ type recorder interface {
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
 
-// record writes to the run history that a dead letter was redriven or dropped. It does nothing if s is nil.
+// record writes to the run history that a dead letter was removed, and why. It does nothing if s is nil.
 func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at time.Time) {
 	engine, ok := st.Engine.(recorder)
 	if !ok || s == nil {
@@ -284,7 +284,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
 	// A client that polls for the flow's answer currently sees this failure. Clear it before publishing, because the new answer may arrive
-	// at once. If a branch reported the failure to its join (InJoin), the client never saw it, so there is nothing to clear.
+	// at once. If a branch reported the failure to its join (InJoin), there is nothing to clear: the client gets the join's answer, not the
+	// branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}

@@ -24,7 +24,7 @@ import (
 // Like a redrive, a replay bypasses the channel's log. Unlike a redrive, it leaves the stored events in place:
 //
 //	<log>//<uid>/delivered-… --> publish to <log>//<uid>/retry-redriven
-//	                         '-> or post it to an address, and to no step
+//	                         '-> or post to a URL that the operator chose, instead of to the step
 
 // ReplayAttribute is an extension attribute of events that are sent again, and of the steps'
 // answers to them. Its value is the start of the replay, in RFC 3339.

@@ -18,8 +18,8 @@ import (
 
 // Payloads that are no longer needed are deleted some time after their record is acked:
 //
-//	record settled --> queue --- discardDelay ---> still one group, and the broker answers? --> delete
-//	                     '-- full: left to the sweeper                           '-- no: left to it, too
+//	record acked --> queue --> wait discardDelay --> no other consumer group, and the broker confirms the ack? --yes--> delete
+//	                   '-- full: leave it to the sweeper          '-- no: leave it to the sweeper
 //
 // The delay protects records that are redelivered. Suppose a step echoes its input, so that input record A and answer record B share one
 // payload. The process publishes B, and dies before acking A. Another process soon acks B, but A is redelivered up to 10 s later and still

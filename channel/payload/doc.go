@@ -1,9 +1,9 @@
 // Package payload tracks where the data of large events is stored. The data lives in a store of package claimcheck. Records refer
 // to it by a claim (its signed name), and steps by a link:
 //
-//	request --Claims.Store--> store <--claim in a record (Codec)
-//	                            ^
-//	                            '------link in a call (Claims.ByReference)
+//	incoming data --Claims.Store--> payload store <-- claim in a record's header (Codec)
+//	                                      ^
+//	                                      '---------- download link in a request to a step (Claims.ByReference)
 //
 // On its way to a step, data may be on the process's own disk instead: see local.go.
 //

@@ -16,8 +16,8 @@ import (
 // A payload link is meant for one step only, and is removed from that step's answer:
 //
 //	event with payload --ByReference--> dataref: link, no data --> step
-//	event with payload <---Returned---- dataref: link, no data <---' (unchanged)
-//	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
+//	event with payload <---Returned---- dataref: link, no data <---' (the step echoed its input)
+//	event with data    <---Returned---- dataref: link, data <------' (the step sent new data, but copied the input's attributes)
 
 // A step may get a download link instead of the data, in the CloudEvents attribute dataref. Clients can set dataref too, so the HTTP header
 // referenceField tells the step that the link comes from Sidestep.

@@ -14,8 +14,10 @@ import (
 
 // A step need not wait for the payload store if this process has a local copy of the data:
 //
-//	request --Claims.Begin--> spool --> first step     answer --Local.Keep--> spool --> next step
-//	                            '-----> store                                   '-- only for a record: Claims.Rehome --> store
+//	incoming data --Claims.Begin--> local copy --> first step
+//	                                     '-------> payload store, in the background
+//	a step's answer --Local.Keep--> local copy --> next step
+//	                                     '-------> payload store, only if the answer is written to a log (Claims.Rehome)
 
 // Spool returns the spool that buffers payloads on the local disk.
 func (c *Claims) Spool() *disk.Spool { return c.spool }

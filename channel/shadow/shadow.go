@@ -1,10 +1,10 @@
 // Package shadow calls a step's shadow: a second service, such as the step's next version, that receives the same events. The
 // shadow's answers are compared with the step's and then discarded:
 //
-//	the step has answered --> Offer --+-- room ------> call, once --> Report
-//	      |                           '-- no room ---> Report: skipped
+//	the step has answered --> Offer --+-- within the limits --> call the shadow once --> add the comparison to the Report
+//	      |                           '-- over a limit -------> count the event as skipped in the Report
 //	      v
-//	the event goes on at once
+//	the event goes on without waiting for the shadow
 //
 // Events for a shadow are held in memory. Their payloads stay in the payload store, and are not deleted while the shadow needs them.
 //

@@ -3,8 +3,7 @@
 //
 //	claimcheck.Store -- Put, Open, Delete, List --> store --> blob.Bucket --> memory | S3 | GCS | Azure
 //	                                                  |
-//	                                                  '--> beyond blob.Bucket: listing uploads
-//	                                                       that nobody ended
+//	                                                  '--> S3 client, to upload in parts and to list unfinished uploads
 //
 // Each part being uploaded to S3 has a goroutine, which ends before Put returns. The S3 client has two goroutines per connection,
 // which end on Close.

@@ -22,8 +22,8 @@ import (
 // allocates all of this for every object: four concurrent uploads used 165 MiB. Here an upload holds one part, built from pooled
 // chunks. All uploads of a store also share a few spare chunks for reading ahead.
 //
-//	src --> chunk chunk ...                part n+1: as far as there are spare chunks
-//	        chunk chunk chunk chunk ... --> part n: being sent, maybe again
+//	src --> chunk chunk ...                      part n+1: read ahead while spare chunks are available
+//	        chunk chunk chunk chunk ... --> S3   part n: being sent, and kept in memory for retries
 
 // maxParts is how many parts an object may have (Amazon S3, "multipart upload limits").
 const maxParts = 10_000

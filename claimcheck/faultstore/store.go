@@ -1,7 +1,7 @@
 // Package faultstore wraps a claimcheck.Store for tests. It counts calls, and injects the failures that a Plan returns.
 //
-//	Checkroom --> Store: plan? --> error
-//	                     '-- none --> the store inside
+//	Checkroom --> Store: does the Plan return an error? --yes--> fail the call with it
+//	                                                    '--no--> call the wrapped store
 package faultstore
 
 import (

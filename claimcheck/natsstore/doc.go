@@ -1,9 +1,9 @@
 // Package natsstore keeps payloads in a JetStream object store, for
 // installations that have a NATS server and nothing else.
 //
-//	claimcheck.Store -- Put --> chunks of 256 KiB or 1 MiB, then the entry that makes them an object
-//	                 -- Open -> entry, then chunk by chunk: the next message of the object's subject
-//	                 -- List -> entries; then chunks that have none
+//	Put   writes chunks of 256 KiB or 1 MiB, then the object's metadata message (its entry)
+//	Open  reads the entry, then fetches the chunks in order from the object's subject
+//	List  reports the entries, then the chunks without an entry, which are unfinished uploads
 //
 // All objects share one stream, so their chunks can interleave, and a range read has to search for the chunk that it needs. To find chunk
 // 10, it creates a consumer 10 messages past the object's first chunk. The consumer reports how many of the object's chunks remain, which

@@ -41,9 +41,9 @@ type Config struct {
 const (
 	// smallChunk is well below a server's default message limit of 1 MiB.
 	smallChunk = 256 << 10
-	// largeChunk is used if the server accepts messages this large, as Sidestep's bundled server does. That server syncs each message to
-	// disk, which takes longer than writing 256 KiB, so fewer chunks are faster. The extra KiB lets one chunk hold a 1 MiB payload and the
-	// hashes that are stored after it.
+	// largeChunk is used if the server accepts messages twice this large, as Sidestep's bundled server does. That server syncs each message
+	// to disk, which takes longer than writing 256 KiB, so fewer chunks are faster. The extra KiB lets one chunk hold a 1 MiB payload and
+	// the hashes that are stored after it.
 	largeChunk = 1<<20 + 1<<10
 )
 

@@ -1,15 +1,13 @@
 // Package balance chooses the replica that gets a call or a chain of steps. The choice depends on the calls in flight and the
 // load reports in sidecars' answers.
 //
-//	            Pick(key)        Choice.Replica()
-//	chain ----> [ Set ] -------> a pod ----------> exchange
-//	              |  ^                                |
-//	   policy, zone  |   Done(Outcome: result, Report, bytes)
-//	   weights       '---------------------------------'
-//	                      in flight, queue and service time of each step (Report)
-//	                      network latency and bandwidth             (link)
-//	                      failures: ejected for a while             (outlier)
-//	                      busy (503): skipped for a moment          (saturated)
+//	chain --> Set.Pick, by policy, zone and weight --> Choice.Replica --> the caller sends its request to that pod
+//	              ^                                                                        |
+//	              '------------------------ Choice.Done(Outcome) <-------------------------'
+//	                                        records each step's calls in flight, queue length and service time
+//	                                        updates the estimates of network latency and bandwidth
+//	                                        ejects a pod for a while if it keeps failing
+//	                                        skips a pod for a moment if it is busy (503)
 //
 // A [Balancer] tracks all pods that this process uses. A [Set] is a group of pods that host the same steps. A pod's load
 // statistics are shared by its sets, but failures are counted per set, because one broken step says nothing about the others.
@@ -22,7 +20,7 @@
 // # Decisions
 //
 // An event leaves a busy pod only if that is clearly faster than waiting, because moving large payloads takes bandwidth from others, and
-// waits are only estimates. [Set.SpillAfter] describes the safety margin. In simulations at 30 to 90 % load, these alternatives were no
-// better: always staying, always leaving, and choosing a pod before each step. Leaving only if another pod has a free slot works badly when
-// all chains start in one pod.
+// waits are only estimates. The saving must exceed the duration of the hand-off, or that of four payload transfers if that is less. In
+// simulations at 30 to 90 % load, these alternatives were no better: always staying, always leaving, and choosing a pod before each step.
+// Leaving only if another pod has a free slot works badly when all chains start in one pod.
 package balance

@@ -47,8 +47,8 @@ type Config struct {
 	// Observer, if not nil, is notified of the outcome of each event.
 	Observer Observer
 	// HeadStart is called for each incoming event, with the "namespace/name" of its log. If it returns true, delivery may begin while the
-	// event is still being written. It must return false if another process could read the event from that log, because both processes
-	// would deliver it. If HeadStart is nil, events are always stored first.
+	// event is still being written. It must return false if another process might deliver the stored event again, instead of forwarding
+	// it to this process (see backend.Giver). If HeadStart is nil, events are always stored first.
 	HeadStart func(log string) bool
 	// Tracer, if not nil, creates a span for each delivery attempt.
 	Tracer Tracer

@@ -11,8 +11,8 @@ import (
 // and every other group would receive them too.
 //
 //	default/greet-0                         the log of a channel
-//	default/greet-0//<group>/retry-1m       two side logs of it
-//	default/greet-0//<group>/dead-letters
+//	default/greet-0//<group>/retry-1m       a side log for events that wait for a retry
+//	default/greet-0//<group>/dead-letters   a side log for dead letters
 //
 // To its users a side log is a log like any other, except that it is deleted with its log or group.
 

@@ -1,10 +1,9 @@
 // Package callers delivers a flow's answer to the client that asked for it.
 //
-//	request --Expect--> Call ------------Await----------------> 200, 204, 502
-//	                     ^ Hand            ^ looks
-//	                     |                 |
-//	task in this process-+--> Store <------+---- GET of the Location, at any dispatcher
-//	task in another one ------^
+//	engine task --answer, in the same process--> waiting HTTP request (Call) --> status 200, 204 or 502
+//	     |                                            | polls
+//	     |                                            v
+//	     '--------writes the answer---------------> Store <--reads-- a later GET of the answer's URL, at any dispatcher
 //
 // The client's HTTP request waits while an engine task processes its event. If both are in the same process, the task hands the answer
 // over directly. Otherwise the request polls the Store.

@@ -68,7 +68,7 @@ type exchange struct {
 
 // errStale means that a pooled connection was closed before any response arrived. That is normal: a server may close an idle connection
 // even as we write to it (RFC 9112, 9.3.1). We then resend the event on a new connection, without using up a retry. The server may see the
-// event twice.
+// event twice, which at-least-once delivery allows.
 //
 // Requests that must not be resent (Request.Once, Request.Quiet) never get this error.
 var errStale = errors.New("kept connection was closed")

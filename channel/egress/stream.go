@@ -14,7 +14,7 @@ import (
 //
 //	step 1 --> Send --> Stream's buffer --> Stream.Forward --> step 2
 //	             |                               '-- the last byte waits for Finish
-//	             '-- returns when step 1 has answered completely, as ever
+//	             '-- returns when step 1 has answered completely, as it does without streaming
 //
 // Step 2 therefore never receives a complete event until the caller of Send decides that it should. Until then the caller may
 // Abort, and step 2 sees a truncated request.

@@ -82,7 +82,7 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from returns the list without its first i steps.
+// from returns the list without its first i steps. Step i becomes step 0, so its events can be stored in the first step's log.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.

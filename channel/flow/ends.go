@@ -5,8 +5,8 @@ import "strconv"
 // A client may wait for a flow's answer. To find that answer, we follow the client's event from step to step until the path ends or fans
 // out:
 //
-//	POST --> [channel] --> step --> [channel] --> last step --> reply
-//	                                                  '--> the caller
+//	POST --> [channel] --> step --> [channel] --> last step --> reply address
+//	                                                  '--> the waiting client
 
 // Answers reports whether an event in the channel leads to a single answer for a caller. This is false for a Broker, whose
 // Triggers may keep answering each other. It is also false for a channel with several subscriptions, unless their answers are

@@ -11,7 +11,7 @@ import (
 const LifecycleSources = "/sidestep/lifecycle/"
 
 // signatureAttribute proves that Sidestep itself sent a lifecycle event, which announces that a run has started or ended. The signature
-// covers the event's type and data.
+// covers the event's type and data, so it cannot be reused for another event.
 //
 // The proof matters because a run that is started by a lifecycle event is not announced in turn. A sender could otherwise hide its run by
 // disguising its event as a lifecycle event.

@@ -5,11 +5,11 @@ import "slices"
 // FollowPauses decides which steps are paused after flows were edited. The callback reports whether a subscription was paused in the former
 // table. The result says the same for the next table, and covers the Sequences and Parallels that have not been deleted.
 //
-//	paused   edit                     paused then
-//	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
-//	b        [a b c] --> [a c]        none
-//	b        [a b c] --> [a x y c]    x y          either new step may have replaced b
-//	a b      [a b]   --> [x a b]      x a b        all steps were paused, so new ones are too
+//	paused before   edit                     paused after
+//	b               [a b c] --> [b c]        b              a step stays paused, even if its number or address changes
+//	b               [a b c] --> [a c]        none
+//	b               [a b c] --> [a x y c]    x y            either new step may have replaced b
+//	a b             [a b]   --> [x a b]      x a b          all steps were paused, so new ones are too
 //
 // A subscription that the flow no longer has is never paused, so that its events can move on. A Parallel's filter is paused along
 // with its branch.

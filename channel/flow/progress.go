@@ -18,12 +18,12 @@ import (
 // An event that waits for a retry is stored in its step's log, or in a separate log for waiting events. A header records the attempts so
 // far, so that whoever reads the record continues from there instead of starting over:
 //
-//	sidestep-tried: 1;<subscription UID>;<attempts>;<not before, unix ms>;
+//	sidestep-tried: 1;<subscription UID>;<attempts>;<earliest next attempt, unix ms>;
 //	                <status>;<retry after, ms>;<base64 body>;<base64 error>;<base64 mac>
 //
 // Version 2 adds these fields before the mac:
 //
-//	;<uncounted since, unix ms, or 0>;<leg>;<pauses>
+//	;<Tried.UncountedSince in unix ms, or 0>;<Progress.Leg>;<Progress.Pauses>
 //
 // Version 2 is written only if one of these fields is set, so that older releases can read all other records. For the same
 // reason, Tried.Final is encoded as a <retry after> of -1 instead of a new field.

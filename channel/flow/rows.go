@@ -168,8 +168,8 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether the subscriptions in m match the given flow version, allowing for missing steps. For example, [a - c] matches [a
-// b c], but [a x c] does not. Draining steps beyond the end of the version are ignored.
+// isPartOf reports whether the subscriptions in m match the given flow version, allowing for missing steps. For example,
+// [a - c] matches [a b c], but [a x c] does not. Draining steps beyond the end of the version are ignored.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {

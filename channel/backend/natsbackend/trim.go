@@ -20,10 +20,10 @@ import (
 // in periodic passes. No lease is needed, because removing an acked record twice is harmless.
 //
 //	a log's records   1 2 3 4 5 6 7 8
-//	settled           x x x   x x
+//	acked             x x x   x x
 //	                  '-+-'   '+'
-//	                    |      '-- stragglers: deleted one by one, by the process that has acked them
-//	                    '--------- up to the lowest ack floor of the log's consumers: purged
+//	                    |      '-- after an unacked record: deleted one by one, by the process that acked them
+//	                    '--------- before the first record that any consumer still needs: purged together
 //
 // A purge has a side effect: the server forgets which records were nacked, and redelivers them only after AckWait. That does not
 // reorder an ordered log, because the subscriber that leads the group first waits for all unacked records (see order.recover).

@@ -13,9 +13,9 @@ import (
 // library's maps. It rewrites protocol lines so that the library sees a record as a message without headers, whose payload begins
 // with the header block:
 //
-//	library                                       wire     server
-//	PUB <subject> <reply>|<headers> <size>        ---->    HPUB <subject> <reply> <headers> <size>
-//	MSG |<subject, less a byte> <sid> $JS.ACK.… <size>  <--  HMSG <subject> <sid> $JS.ACK.… <headers> <size>
+//	as the library sees it                                         as the server sees it
+//	PUB <subject> <reply>|<header size> <size>                -->  HPUB <subject> <reply> <header size> <size>
+//	MSG |<subject without first byte> <sid> $JS.ACK.… <size>  <--  HMSG <subject> <sid> $JS.ACK.… <header size> <size>
 //
 // PUB, HPUB, MSG and HMSG are defined by the NATS client protocol. Messages that are not records pass through unchanged.
 type wire struct {

@@ -1,19 +1,20 @@
 // Package swapbackend combines several backends, called members, into one Backend. Logs can move between members while in use.
 //
-//	Publish --> Home --ErrSealed--> Next            [ member a ]   [ member b ]
-//	Receive <-- Former, Home, Next together              |              |
-//	            (of an ordered log the first alone)      '--- Place ----'  one for each log
+// Each log has a Place, which names the backends that store it:
+//
+//	Publish --> the current backend (Place.Home), or the target of a move (Place.Next) once the move has blocked writes
+//	Receive <-- all backends that store the log; for an ordered log, only the oldest one
 //
 // # A move
 //
 // To move a log from a to b, the caller (internal/standalone or the Kubernetes controller) takes it through the placements below.
 // The caller persists each placement before the next step, and can resume from any of them:
 //
-//	Place{Home: a}                   Prepare: the log and its groups are made on b
-//	Place{Home: a, Next: b}          members of the groups join b; Joined tells when all have
-//	                                 Seal on a: publishers switch to b at that moment
-//	Place{Home: b, Former: [a]}      a's records are delivered; Drained tells when all are settled
-//	Place{Home: b}                   Forget: the log is deleted on a
+//	Place{Home: a}                   Prepare creates the log and its groups on b
+//	Place{Home: a, Next: b}          subscriptions adapt to the new Place; Joined reports when all have
+//	                                 SealAt blocks writes on a, which makes publishers switch to b
+//	Place{Home: b, Former: [a]}      a's records are delivered; Drained reports when all are acked
+//	Place{Home: b}                   Forget has deleted the log on a
 //
 // A move neither loses nor duplicates records, because each record is on exactly one backend and both backends are read. Per-key
 // order is preserved, because an ordered log is read from the new backend only after the old one is drained.

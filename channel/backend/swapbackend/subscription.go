@@ -23,10 +23,8 @@ const (
 
 // subscription merges a group's subscriptions on all backends that hold records of its log.
 //
-//	Set --> follow --> adapt: open new feeds, read them with the rest, close obsolete feeds
-//	                      |
-//	                      v
-//	Receive <---------- reading: one feed, directly; or several, by a goroutine each
+//	Backend.Set --> subscribes on the log's new backends, and unsubscribes from those no longer read (see adapt)
+//	Receive     <-- reads a single backend directly, or several backends through one goroutine each
 type subscription struct {
 	b          *Backend
 	log, group string

@@ -3,21 +3,21 @@
 //
 //	dispatcher                     Sidecar                              steps
 //
-//	POST event, slip, limits --> Verifier: signed, for this pod, not expired,
-//	                             |         ports that are allowed
+//	POST event, slip, limits --> Verifier: is the slip (the list of steps) signed, for this pod and not expired?
+//	                             |         are its ports allowed?
 //	                             v
-//	 <-- 503, busy ------------- a slot at the first step? memory?
+//	 <-- 503, busy ------------- is there free memory, and can the first step take another call?
 //	                             |
 //	                             |   +---------------------------------+
 //	                             v   v                                 |
-//	                             event entering step k --egress.Client--> 127.0.0.1:port
+//	                             input event of step k --egress.Client--> 127.0.0.1:port
 //	                             |   ^       kept until                |
-//	 <-- 102 every 10 s          |   |       step k has answered       |
+//	 <-- 102 heartbeat (10 s)    |   |       step k has answered       |
 //	                             |   +-- complete answer <-------------+
-//	                             |       (memory, or a file if there is no room)
+//	                             |       (in memory, or in a file if it does not fit)
 //	                             v
 //	 <-- 200, outcome, event --- completed: the last answer, or none
-//	                             spilled: the event entering k, and why
+//	                             spilled (stopped early): the input of step k, and the reason
 //
 // A sidecar needs no broker connection or secret, and keeps no state. It calls steps with package egress, as the dispatcher does, but
 // leaves all failure handling to the dispatcher. Only its payload files in the claims folder (Config.Claims) outlive the process. The next

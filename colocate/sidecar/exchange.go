@@ -41,12 +41,13 @@ func tooLarge(err error) *refusal { return &refusal{http.StatusOK, wire.TooLarge
 
 func (r *refusal) Error() string { return r.err.Error() }
 
-// serveChain runs one chain:
+// serveChain runs one chain, in these stages:
 //
-//	slip good? --> steps there? slot at the first? memory? ---> read the event --> run --> answer
-//	   | no             | no                                       | no room
-//	   v                v                                          v
-//	  403              503                                        spilled, before the first step
+//	verify the routing slip               403 if it is invalid
+//	check that the steps are listening    503 if one is down
+//	reserve memory and a call slot        503 if the pod is busy
+//	read the event                        outcome "spilled" if it does not fit; no step runs
+//	call the steps, and respond
 func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 	h := &ctx.Request.Header
 	header := h.Peek(wire.SlipHeader)

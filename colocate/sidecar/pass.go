@@ -71,9 +71,9 @@ func (p *passer) transport(h *fasthttp.RequestHeader) *http.Transport {
 
 // pass proxies a request to a step, and returns the answer unchanged. It serves steps that can only be reached through the sidecar.
 //
-//	POST /resize --> a slot at the step? ---> 127.0.0.1:9101 POST /
-//	                    | 503                    | 503 if nobody is there: nothing was sent
-//	                                             | 502 if there is no answer
+//	POST /resize --> wait for a concurrency slot --> POST / to the step at 127.0.0.1:9101
+//	                 503 if none becomes free        503 if the step is not listening; nothing was sent
+//	                                                 502 if the step does not answer
 func (s *Server) pass(ctx *fasthttp.RequestCtx, st *step, path string) {
 	c, _ := ctx.Conn().(*conn)
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) {

@@ -14,8 +14,8 @@ import (
 // is not saved on the way. If the next step then fails, there is no input to retry with. So the chain restarts from the last event that it
 // has in full. In this example, ~~> is a streamed answer:
 //
-//	whole event --> step 1 ~~> step 2 ~~> step 3 fails
-//	     '--------> step 1 --> file --> step 2 --> file --> step 3     once more, keeping each event
+//	saved event --> step 1 ~~> step 2 ~~> step 3 fails
+//	     '--------> step 1 --> file --> step 2 --> file --> step 3     second try, which saves each answer
 
 // relay decides, for one call to a step, whether to stream the answer on to the next step. It implements egress.Relay.
 type relay struct {

@@ -4,18 +4,18 @@
 //	dispatcher                                                  sidecar
 //
 //	GET  /.sidestep/handshake  ------------------------------->
-//	     <----------------------- 200 Handshake: pod, versions, ports, claims
+//	     <----------------------- 200 Handshake: pod ID, protocol versions, ports, features
 //
 //	POST /   event (ce-*, body)
 //	         sidestep-slip:   Slip, signed  ---> Verifier ---> the steps to run
 //	         sidestep-limits: Limits, not signed: they can only restrict the slip
 //	         sidestep-keys:   Keys, for each step's Idempotency-Key
-//	     <----------------------- 102 now and then, while it runs
+//	     <----------------------- 102 as a periodic heartbeat, while the steps run
 //	     <----------------------- 200 sidestep-outcome: completed; ...
 //	                                  the final event, or none
 //	     <----------------------- 200 sidestep-outcome: spilled; step=k; ...
-//	                                  the event entering step k, unless it is
-//	                                  the request's event
+//	                                  stopped early; returns the input of step k,
+//	                                  unless that is the request's event
 //	     <----------------------- 503 sidestep-outcome: busy
 //	                                  nothing was done; try another pod
 //

@@ -42,7 +42,7 @@ const (
 	// Unreachable means that the connection broke before the answer was complete. Older sidecars also report it when they cannot
 	// connect at all; Outcome.Away detects that case.
 	Unreachable
-	// Checkpoint means that the steps have run for longer than Limits.Budget, so it is time to store the event.
+	// Checkpoint means that the event must be stored: the steps have used up Limits.Budget, or it is scheduled for later delivery.
 	Checkpoint
 	// TooLarge means that the step's input or answer exceeds a size limit: Limits.Room, MaxEntering, or the sidecar's own. The dispatcher
 	// should call the step directly. The step may already have run, but this does not count as a failed attempt.

@@ -10,9 +10,9 @@ import (
 // This file decides how many dispatchers there should be, from their load and the backlog. It
 // is a pure function of its samples, and knows nothing of Kubernetes.
 //
-//	each dispatcher: CPU time, events a second, concurrency in use -----.
-//	the brokers: events that wait --------------------------------------+--> Decide --> number, why
-//	the decisions of the last minutes (Past) ---------------------------'
+//	each dispatcher: CPU time, events per second, concurrency in use --.
+//	the brokers: number of waiting events -----------------------------+--> Decide --> number of dispatchers, and the reason
+//	recent decisions (Past) -------------------------------------------'
 //
 // A backlog alone does not justify more dispatchers: if steps are slow, extra dispatchers would only wait too. The backlog counts
 // only if the dispatchers are out of CPU, or if a step uses all its concurrency slots without slowing down.

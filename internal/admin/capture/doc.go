@@ -1,8 +1,8 @@
 // Package capture writes an event to a file, with its outcome and the flow that it went through. The file can be attached to a
 // bug report or replayed elsewhere.
 //
-//	dead letter, hops --> Of -----------+--> Write --> ordinary YAML --> Read --> Capture
-//	objects of the flow --> Flow -------'              (people edit it)      '--> sequence/manifest
+//	dead letter, delivery attempts --> Of() --+--> Write() --> editable YAML file --> Read() --> Capture
+//	the flow's manifests --> Flow() ----------'                                   '--> package sequence/manifest
 //
 // The file holds one document of kind Capture, followed by the flow's objects, ready to apply. Possible secrets in addresses,
 // texts and objects are masked (secrets.go), but the event's data is not.

@@ -1,8 +1,8 @@
 // Package command implements the sidestep subcommands that inspect and operate flows.
 //
-//	arguments --> verb --> Fleet: one dispatcher, or all of a cluster --> adminapi.Client
-//	                |                                                         |
-//	                '---- text for a terminal, or JSON <--- answers, joined --'
+//	arguments --> subcommand --> Fleet (one dispatcher, or all in a cluster) --> adminapi.Client
+//	                                                                                 |
+//	              output as text or JSON <--- the dispatchers' answers, merged <-----'
 //
 // The caller of Run supplies the code that connects to a cluster, so that Kubernetes is linked only into programs that need it.
 //

@@ -34,7 +34,7 @@ type queue struct {
 	waiters   []*waiter
 	inTurn    bool // the queue is in Budget.turns
 	// deficit is how many bytes the namespace may still take in this round (deficit round robin; Shreedhar and Varghese, 1995). A turn is
-	// measured in bytes, not in requests, so that a namespace with large events cannot slow down one with small events.
+	// measured in bytes, not in requests, so that a namespace gets no larger share by sending larger events.
 	deficit int64
 }
 

@@ -2,10 +2,10 @@
 // and shares them fairly among namespaces.
 //
 //	TryAcquire, Acquire --> [ used <= total ] --> Release
-//	                 |                               |
+//	                 | waits if memory is short      | grants the freed bytes
 //	                 v                               v
-//	    namespace a: w1 w2 w3   \   granted in turn, one namespace
-//	    namespace b: w4         /   after the other, in order within each
+//	    queue of namespace a: waiters 1, 2, 3   \   the namespaces take turns;
+//	    queue of namespace b: waiter 4          /   each queue is first in, first out
 //
 // Package ingress reserves memory before it reads a client's request, and the engine before it takes a record from a log. A step's
 // answer is already in memory, so Force counts it without waiting. A task that collects the results of parallel branches already holds

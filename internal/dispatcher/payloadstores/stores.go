@@ -73,8 +73,9 @@ type Config struct {
 
 // Stores manages the current payload store, and keeps former stores open until they are empty.
 //
-//	store: a --edit--> store: b
-//	[a]                [b, a] --sweep: is anything left in a?--> [b]
+//	store a is configured           open stores: a
+//	the setting is changed to b     open stores: b (current), a (former)
+//	a sweep finds that a is empty   open stores: b
 type Stores struct {
 	Config
 	room *claimcheck.Checkroom

@@ -15,8 +15,8 @@ type Log struct {
 	Drop func()
 }
 
-// Delete deletes a log and the extra logs of its steps, such as those for dead letters. If events remain, it deletes nothing unless l.Drop
-// is set.
+// Delete deletes a log and the extra logs of its steps, such as those for dead letters. If events remain, the log is kept and stays in use,
+// unless l.Drop is set.
 func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) {
 	if l.Drop != nil {
 		l.Drop()

@@ -3,10 +3,10 @@ package remover
 // This file decides the state of a channel or subscription, and what happens to its stored events. It does no I/O. A standalone
 // process saves the states in its state file, and the controller (kube/reconcile) saves them in Kubernetes objects.
 //
-//	Pending --> Active --removed--> Draining --its time is over--> Held --> Moving
+//	Pending --> Active --removed--> Draining ---drain timeout----> Held --> Moving
 //	               ^                   |                            |          |
-//	               |                   '----------------------------+----------+--nothing is left--> Leaving
-//	               '--named again-----------------------------------'
+//	               |                   '----------------------------+----------+--no events are left--> Leaving
+//	               '--declared again--------------------------------'
 //
 // The undelivered events of a removed channel or subscription stay stored until an operator declares it again, requests their
 // delivery, or drops them.

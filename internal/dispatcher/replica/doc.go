@@ -2,10 +2,10 @@
 // channels, from files in a standalone process and from Kubernetes objects in a cluster.
 //
 //	events (HTTP)  --> ingress --+                          +--> backend
-//	events (HTTPS) --> ingress --+--> channel.Dispatcher ---+--> claims, served at links
-//	                                    ^          |        +--> pods: chains within them
-//	                                    |          '--> egress
-//	            Dispatcher.Apply, SetPods: the owner of the table and the map
+//	events (HTTPS) --> ingress --+--> channel.Dispatcher ---+--> payload store, for large event data
+//	                                    ^          |        +--> sidecars, which run several steps in one pod
+//	                                    |          '--> egress: HTTP calls to steps
+//	            the caller sets the channels (Dispatcher.Apply) and the pods (SetPods)
 //
 //	admin: /healthz /readyz /metrics /debug/hops /debug/dead-letters /api/v1/, and Life.Handlers
 //

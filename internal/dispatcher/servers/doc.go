@@ -5,7 +5,7 @@
 //	Resolver (files and DNS) -----+--> View.Set --> a Group for each Service --+--> egress.Client
 //	kube/direct (revisions) ----------------------> a Group for each revision -'
 //	                                                        |
-//	colocate (chains in pods) ------------------------> Balancer: the load of each pod
+//	colocate (calls to sidecars) ---------------------> Balancer: tracks the load of each pod
 //
 // # Goroutines
 //

@@ -3,9 +3,9 @@
 //
 //	Secret sidestep-signing, renewed by kube/ring
 //	  key   the signing key, for programs that support only one key
-//	  keys  KEY            signs
-//	        KEY next       is accepted, and will sign
-//	        KEY former T   is accepted; it signed until T
+//	  keys  KEY            is the current signing key
+//	        KEY next       is accepted, and will be the next signing key
+//	        KEY former T   is accepted; it was the signing key until time T
 //	        KEY leaked T   is accepted in stored records, but not in payload links
 //	        KEY names      is never accepted; it is kept so that names derived from it stay the same
 //
@@ -152,7 +152,7 @@ func ReadFile(file string) ([]Key, error) {
 // Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use installs the keys that sign the names of stored payloads and, if headers is not nil, record headers. The first key signs, and the
+// Use installs the keys that sign references to stored payloads and, if headers is not nil, record headers. The first key signs, and the
 // others only verify. Keys with the role Names must do neither, and are skipped.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret

@@ -4,9 +4,9 @@
 //
 //	channel.Dispatcher -- Hop, End --> Observer --+--> counters, histograms --> /metrics
 //	ingress.Handler  --- Observe ---------------->+
-//	                                              +--> Hops --> /debug/hops (only while watched)
+//	                                              +--> Hops --> /debug/hops (only while a client is connected)
 //	                                              +--> History --> /api/v1/events, /api/v1/activity
-//	                                              +--> trouble --> the log: failures, and their end
+//	                                              +--> trouble --> log lines about failures and recoveries
 //
 // Labels hold namespace, channel, subscription and task names, so the configuration bounds their cardinality. They never hold
 // event IDs, URLs or error texts.

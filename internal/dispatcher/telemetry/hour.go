@@ -11,8 +11,8 @@ import (
 
 // This file keeps per-minute statistics of each step for the last hour:
 //
-//	each call of a step --> meter.add -----------------> hour --> /api/v1/hours
-//	once a minute, or when somebody scrapes --> lags --'
+//	each call to a step --------------------------> meter.add -----+--> the step's hour buffer --> /api/v1/hours
+//	backlog, read once a minute or on a scrape ---> History.lags --'
 //
 // maxHours limits how many steps have per-minute statistics (about 4 MiB in total). Another 50% is in reserve, so that one namespace
 // cannot crowd out the others. To make space, we delete the statistics of steps that have been idle for an hour.

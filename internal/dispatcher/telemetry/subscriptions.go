@@ -16,7 +16,7 @@ import (
 // SubscriptionMetrics exports per-subscription metrics such as lag and dead letters. It queries the backend on each scrape, and
 // once a minute for the History:
 //
-//	scrape --> Collect --ask--> Run: Dispatcher.Statuses --> Collect --> the latest result
+//	scrape --> Collect requests a refresh --> Run calls Dispatcher.Statuses --> Collect exports the latest result
 type SubscriptionMetrics struct {
 	d       *channel.Dispatcher
 	history *History
@@ -38,7 +38,7 @@ const (
 	// standingsTimeout limits one refresh.
 	standingsTimeout = time.Minute
 	// The slower the backend answers, the less often Run queries it. After a query that took 2 s, Run starts the next one at least 8 s
-	// later (standingsRest). If Prometheus does not scrape, Run waits another 100 s (historyRest), and always at least a minute.
+	// later (standingsRest). If Prometheus does not scrape, Run waits another 100 s (historyRest). That extra wait is at least 1 min.
 	standingsRest = 4
 	historyRest   = 50
 )

@@ -19,8 +19,8 @@ import (
 // trouble logs failing steps, and how many events wait or were lost because of them. Its methods hop and end only update
 // counters. logDue writes the log lines, once a second while any failure is tracked.
 //
-//	failed hop, or event that failed for good --> failingTarget --> logDue --> "step caption of default/pics answers 500; ..."
-//	successful hop                            --> failingTarget --> logDue --> "... is well again after 6m2s; ..."
+//	failed attempt, or permanent failure --> failingTarget --> logDue --> "step caption of default/pics answers 500; ..."
+//	successful attempt                   --> failingTarget --> logDue --> "... is well again after 6m2s; ..."
 type trouble struct {
 	logger *slog.Logger
 	// lost is an optional callback for events that failed permanently and reached no dead letter sink. It runs when they are logged.

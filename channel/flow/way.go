@@ -17,10 +17,10 @@ import (
 // If the edit reorders them, the event still visits them in the old order. The reason is that calls may be repeated after a crash. In a new
 // order, a step would get different data under the same idempotency key.
 //
-//	has passed   edit                     goes on to
-//	a            [a b c] --> [a x b c]    x b c    switches to the new version
-//	a            [a b c] --> [a c]        c        likewise
-//	a b          [a b c] --> [a c b]      c        keeps the old order, in which c is last
+//	steps passed   edit                     steps left   the event
+//	a              [a b c] --> [a x b c]    x b c        switches to the new version
+//	a              [a b c] --> [a c]        c            switches to the new version
+//	a b            [a b c] --> [a c b]      c            keeps the old order, in which c is last
 
 // Way records which version of its current flow an event follows. It is zero if the event is not in a flow, or was stored by an
 // older release.
@@ -239,9 +239,9 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved keeps an event from moving backwards after edits. Say that the event has passed b, and the flow goes from [a b c] to [a x b
-// c] to [a x c]. The event must continue at c, because x came before b. The result holds the current numbers of all steps that came before
-// a passed and removed step: here, a and x.
+// beforeRemoved keeps an event from moving backwards after edits. Say that the event has passed b, and the flow goes from [a b c] to
+// [a x b c] to [a x c]. The event must continue at c, because x came before b. The result holds the current numbers of all steps that came
+// before a passed and removed step: here, a and x.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil

@@ -17,8 +17,8 @@ import (
 
 // A client requests a flow's answer by sending "Prefer: wait=SECONDS" (RFC 7240), a token of its choice, or both:
 //
-//	POST /ns/channel          --> 200, 204 or 502: the answer     202 and a Location: none yet
-//	GET  /answers/ns/TOKEN    --> the same, and 404 for a token that is not known
+//	POST /ns/channel          --> 200, 204 or 502 with the flow's result, or 202 with a Location to poll if there is no result yet
+//	GET  /answers/ns/TOKEN    --> the same responses, or 404 if the token is unknown
 const (
 	// TokenHeader carries a client-chosen token under which the answer can be fetched.
 	TokenHeader = "Sidestep-Token"

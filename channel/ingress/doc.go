@@ -1,12 +1,11 @@
 // Package ingress receives events over HTTP. Its Handler responds with 202 only once the event is stored durably.
 //
-//	POST --> resolve --> room? --> read --> decode --> publish --> 202
-//	          | host or    |        |         |           |
-//	          | path       |        |         |           +-- 404 413 503
-//	          |            |        |         +-- 400
-//	          |            |        +-- 413 503, within the byte budget
-//	          |            +-- 503: the backend is full
-//	          +-- 400 404 405
+//	stage of a POST                                 typical errors
+//	1. find the channel by host or path             400 404 405
+//	2. check that the backend is not full           503
+//	3. read the body, within the memory budget      413 503
+//	4. decode the event                             400
+//	5. store the event, and respond with 202        404 413 503
 //
 // The body of every error response explains the problem and states the limit, if one was exceeded. A 503 carries Retry-After. A
 // refused request has no effect, except that a batch (batch.go) may be stored in part before a 503.

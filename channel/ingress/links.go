@@ -24,7 +24,7 @@ import (
 // that connection still reach the same Handler.
 //
 //	connection --> fasthttp: POST, POST, ... GET /claims/... --+
-//	                                                           | with the bytes already read
+//	                                                           | hand over the connection and the bytes already read
 //	                                             net/http <----+ GET, GET, POST, ...
 func (s *Server) HandleLinks(prefix string, h http.Handler) {
 	s.links = &links{

@@ -19,11 +19,9 @@ import (
 
 // An event for a Broker, whether from outside or from a step, is matched against all Trigger filters before it is stored:
 //
-//	wanted by none      counted, and stored nowhere
-//	wanted by one       stored in that Trigger's log, like an event for any channel;
-//	                    or passed on without being stored, if it is an answer (see task.mayPassNow)
-//	wanted by several   stored once, in the Broker's log, with the names of the Triggers:
-//	                    see fanOut
+//	no Trigger matches       the event is counted, but not stored
+//	one Trigger matches      it is stored in that Trigger's log; a step's answer may be passed on in memory (see task.mayPassNow)
+//	several Triggers match   it is stored once, in the Broker's log, with the names of those Triggers (see fanOut)
 //
 // A Trigger with PerKey ordering always receives events through its own log, in arrival order. A workflow that listens for events
 // receives them in its inbox: see package waits.
@@ -251,10 +249,9 @@ func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 // A record in a Broker's log is for several Triggers. They process it concurrently, each as if it had read the record from its
 // own log. The record is acked when all of them are done:
 //
-//	record --> Trigger a --> step --> its answer goes on
-//	       --> Trigger b --> step fails: waits for its next attempt in a side log of b
-//	       --> Trigger c   is slow, and holds too many records already: stored in the log of c
-//	settled <-- when there is nothing left to do here
+//	record --+--> Trigger a: its step succeeds               --> the answer is forwarded ----------------------+--> ack the record
+//	         +--> Trigger b: its step fails                  --> the event moves to b's side log for a retry --+
+//	         '--> Trigger c: slow, too many events in flight --> the event moves to c's own log ---------------+
 
 // fanOut delivers the record's event to all of its Triggers concurrently.
 func (t *task) fanOut() flow.Ending {

@@ -448,7 +448,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 // answer stays in memory instead, and is stored only when a record has to refer to it.
 //
 //	step 1 --16 MiB--> memory --16 MiB--> step 2 answers
-//	                      '-- step 2 fails --> the store of payloads, and a record that refers to it
+//	                      '-- step 2 fails --> write the data to the payload store, and store a record that refers to it
 //
 // A crash loses nothing, because the chain's original record is not acked until the chain ends. See relay.go for streaming.
 

@@ -1,28 +1,28 @@
 // Package engine fetches, delivers, retries, orders, stores and acks events. See package channel for a glossary.
 //
-//	 ingress                                        one View of the Table, held
-//	    |  Publish                                  by each publish and each leg
+//	 ingress                                        each publish and each leg uses one
+//	    |  Publish                                  snapshot (View) of the routing table
 //	    v
 //	[ log of channel 0 ] --> runner --> task --- ToStep ---> step 0
-//	    ^                   (window,      |                     | answer
-//	    |                    budget,      |<--------------------+
-//	    |                    key order)   |
-//	    |                                 |  the hop may skip the store:
+//	    ^             (in-flight limit,   |                     | answer
+//	    |              memory budget,     |<--------------------+
+//	    |              per-key order)     |
+//	    |                                 |  if the answer need not be stored:
 //	    |                                 +--- ToStep ---> step 1 (short-circuited)
 //	    |                                 |                     | answer
 //	    |                                 |<--------------------+
 //	    |                                 |  steps that share a pod run there:
 //	    |                                 +--- Pods.Run ---> steps 2, 3, 4
-//	    |                                 |                     | the last answer, or
-//	    |                                 |<--------------------+ the event for k, and why
-//	    |                                 |  it may not, or this was the last:
+//	    |                                 |                     | the last answer, or the input of the
+//	    |                                 |<--------------------+ step at which the pod stopped, and why
+//	    |                                 |  if the answer must be stored, or the flow ends:
 //	    |                                 +--- ToReply --> [ log of channel 2 ], or a URL
-//	    |                                 |  step k failed in mid-chain:
+//	    |                                 |  if step k fails on an event passed in memory:
 //	    |                                 +--- ToSpill --> [ log of channel k ]
-//	    |                                 |  failed for good at the head:
+//	    |                                 |  if the chain's first step fails permanently:
 //	    |                                 +--- ToDeadLetter --> sink
 //	    |                                 |
-//	    +----- Ack: settled <-------------+  the outcome is safe
+//	    +----- ack the record <-----------+  once the result is stored or delivered
 //
 // An event is stored once, where it enters. Its record is acked only when the resulting chain of steps reaches the next durable
 // point. The hops in between need not be stored, because the broker redelivers the record if the process dies. This short circuit

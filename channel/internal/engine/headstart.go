@@ -20,9 +20,9 @@ import (
 // Writing an event's record to disk can take longer than calling several steps. A "head start" hides that latency: a task begins to call
 // the steps while the record is still being written.
 //
-//	Publish --+--> store --- written: 202 ---> the record is received
-//	          |                                        v
-//	          '--> task: calls steps ----------> waits for it, and goes on as the record's task
+//	Publish --+--> write the record, respond with 202 --> the broker delivers the record
+//	          |                                               v
+//	          '--> a task calls the steps --------------> the task waits for the record, and then continues normally
 //
 // A task that starts early is restricted until the broker delivers its record: it makes only the first attempt at each step. Retries, dead
 // letters, and answers that must be stored or sent outside all wait for the record.
@@ -36,8 +36,8 @@ import (
 // If another process receives the record, that process hands it over to the process with the waiting task. The task then acks the
 // record:
 //
-//	process A: task ---------------- waits for the record ---> goes on as the record's task
-//	process B: receives the record --- gives it to A --^
+//	process A: the task calls the steps ----------> it waits for the record --> it finishes, and acks the record
+//	process B: receives the record, and forwards it to A --^
 
 // lastRecords is how long a closing subscription keeps receiving, so that tasks begun before their records were stored can get them.
 const lastRecords = time.Second
@@ -77,8 +77,9 @@ func (h *headStarts) open(sub backend.Subscription) {
 	h.sub, h.closed = sub, make(chan struct{})
 }
 
-// endHeadStarts is called when the runner closes. From then on, no delivery may begin before its record is stored. Deliveries that already
-// did so need their records in order to ack them, so it keeps receiving for a moment. A redelivery would repeat their steps.
+// endHeadStarts is called when the runner unsubscribes. Until it subscribes again, no delivery may begin before its record is stored.
+// Deliveries that already did so need their records in order to ack them, so it keeps receiving for a moment. A redelivery would repeat
+// their steps.
 func (r *runner) endHeadStarts() {
 	h := &r.starts
 	h.mu.Lock()
@@ -181,7 +182,7 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 
 // headStartAddress returns the address at which other processes can forward records to this runner. A task that begins before its record is
 // stored needs that, because any process may receive the record. It returns "" if no task may begin early now, for example because half of
-// the in-flight slots are taken. r.starts.mu must be held.
+// the in-flight slots are taken: the rest are kept for stored records. r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()

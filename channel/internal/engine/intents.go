@@ -22,8 +22,8 @@ import (
 // An intent is a note (a small object in the payload store) that announces an attempt at an unrepeatable call. Only the task that
 // creates the note may send the attempt. See docs/design/runs.md for the rationale and the limits.
 //
-//	create -> the call --+--> its answer is stored --> finish --> the record is settled --> deleteLater
-//	                     '--> the server has not acted --> withdraw
+//	create the intent --> call --+-- the answer is stored ----> mark the intent finished --> ack the record --> delete the intent later
+//	                             '-- the server did not act --> delete the intent now (withdraw)
 
 const (
 	// intentTTL is how long the marker of an at-most-once call stays in the store if its process exits without deleting it.
@@ -135,6 +135,7 @@ func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
 }
 
 // finish records that an at-most-once call has been answered and its answer safely stored. Duplicates of the event can then be discarded.
+// Until this write succeeds, they cannot learn how the call ended.
 func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()

@@ -76,7 +76,7 @@ func (t *task) withoutPayload(err error) Outcome {
 
 // Without a dead letter sink, an event that failed permanently is kept in a side log until an operator deals with it:
 //
-//	failed --> publish to <log>//<uid>/dead-letters --> settle its record
+//	the event fails --> store it in <log>//<uid>/dead-letters --> ack its original record
 //
 // Operators list, resend and drop these dead letters through package letters.
 

@@ -20,8 +20,8 @@ import (
 // This file picks one winner among duplicate records, which arise when an event is posted twice or a nested flow returns twice.
 // Duplicates reserve the same unique name, and the first reservation wins.
 //
-//	store the record with a Reservation --> First --+-- its own Reservation --> the event goes on
-//	                                                '-- another --------------> the record is settled
+//	store the record --> try to reserve its name --+-- this record gets the name ----> deliver the event
+//	                                               '-- another record has the name --> ack this duplicate without delivering it
 //
 // A record is stored before its deduplication name is reserved. Otherwise a crash in between would leave the name taken, and the sender's
 // retry would be discarded although the event never ran. A redelivered record recognizes its own reservation.

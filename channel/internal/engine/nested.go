@@ -14,8 +14,8 @@ import (
 // A flow can be a step of another flow (Subscription.Calls). No task waits for the inner flow: the event's Context holds the
 // return address. The inner flow is therefore retried, paused and redriven like any other.
 //
-//	outer step --> [inner flow's channel] --> ... --> its last step --+--> its own reply, if it has one; and then
-//	                                                                  '--> on, as the outer step's answer
+//	outer step --> inner flow's channel --> ... --> last inner step --+--> 1. its answer goes to the inner flow's reply address, if any
+//	                                                                  '--> 2. the outer flow continues with that answer
 
 var errTooDeep = fmt.Errorf("flows are nested more than %d deep: does one call itself?", flow.MaxReturns)
 

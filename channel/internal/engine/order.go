@@ -14,8 +14,9 @@ import (
 // order preserves per-key ordering: once an event has to wait, later events with the same key queue behind it. All waiting events
 // move to one side log, so that other keys are not blocked:
 //
-//	ns/c                        ... a4 b1 a3       b1 goes on, a3 and a4 go behind a2
-//	ns/c//<uid>/retry-ordered   c2 a2 c1 a1        a1 and c1 failed, and are due at some time
+//	log                                    events (a1 is the first event with key a)
+//	channel:   ns/c                        ... a4 b1 a3    b1 is delivered now; a3 and a4 move to the side log, behind a2
+//	side log:  ns/c//<uid>/retry-ordered   c2 a2 c1 a1     a1 and c1 failed and wait for a retry; a2 and c2 wait for them
 //
 // Only one process, the leader, reads the side log. It is the process that receives the channel's records, because that process must know
 // which keys have a queue.

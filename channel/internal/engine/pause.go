@@ -11,10 +11,9 @@ import (
 
 // A paused subscription reads neither its log nor its side logs. Its events stay there, and other subscriptions are unaffected:
 //
-//	Paused --> runner.suspend: fetches no more, finishes running attempts, stores the progress
-//	           of the other events, and leaves the group
-//	           Step.MayPassTo: chains before it end in its log
-//	resumed -> a new runner
+//	on pause       the runner stops fetching, finishes running attempts, saves other events' progress, and unsubscribes (runner.suspend)
+//	while paused   earlier steps store their answers in the paused step's log, and do not call it directly (Step.MayPassTo)
+//	on resume      a new runner starts
 //
 // A subscription is also treated as paused while another process delivers to it (Subscription.Elsewhere), and while its dead
 // letter storage is full (package letters).

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// When a sender waits for a flow's answer, we write that answer to the payload store. While the store is down, these "pending answers" wait
-// in a side log. If they waited in memory, they would use up the in-flight slots and stall the flow, and a restart would call the steps
-// again.
+// If a sender may fetch a flow's answer later, we write that answer to the payload store. While the store is down, these "pending answers"
+// wait in a side log. If they waited in memory, they would use up the in-flight slots and stall the flow, and a restart would call the
+// steps again.
 
 // answerPause is the time between two attempts to store pending answers.
 const answerPause = 3 * time.Second

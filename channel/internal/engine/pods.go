@@ -108,10 +108,10 @@ type PodResult struct {
 
 // How a task runs steps in a pod, and handles the answer:
 //
-//	runInPod: offer: how many steps may run there --> Pods.Run
-//	                                                    |-- PodCompleted --> the last answer goes on
-//	                                                    |-- PodSpilled ----> the next step, elsewhere
-//	                                                    '-- PodLost -------> the steps are called again, one by one
+//	decide how many steps the pod may run (offer) --> Pods.Run
+//	                                                    |-- PodCompleted --> forward the last step's answer
+//	                                                    |-- PodSpilled ----> continue from the step at which the pod stopped
+//	                                                    '-- PodLost -------> call the steps again, one by one
 
 // offer returns how many steps, starting with s, a pod may run. It stops before an at-most-once step, because if the pod died we could not
 // tell whether that step ran. It also stops before a step that is mirrored to a shadow service, because the pod would not return the input

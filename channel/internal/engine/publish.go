@@ -96,8 +96,8 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		// The event comes from another dispatcher, and already follows a certain version of the flow. That version brought it to this
-		// channel, so store it in the record rather than our current version.
+		// An event from another dispatcher may follow a different version of the flow. That version brought it to this channel, so store it
+		// in the record rather than our current version.
 		steps = order
 	}
 	entering, err := payload.EnterFlow(c, e)

@@ -12,6 +12,7 @@ import (
 // A subscription has one runner for each partition of its channel's log, and one for each side log with waiting events. On an
 // ordered channel, the backend assigns each partition to one process, which also reads that partition's own side log:
 //
+//	partition's log         its runner                  its side log
 //	ns/c                --> runner                 <--> ns/c//<uid>/retry-ordered
 //	ns/c//partition/1   --> runner.partitions[0]   <--> ns/c//<uid>/retry-1-ordered
 //

@@ -16,8 +16,8 @@ import (
 // A large answer can be streamed to the next step while it is still arriving (egress.Stream). We call that an "early attempt". Once the
 // answer is complete, the task routes it as usual. If it does go to that step, the task uses the early attempt, and otherwise aborts it.
 //
-//	attempt at step 1 ------------------------+--> route -> to step 2? --yes--> finish: the attempt at step 2
-//	   '-- Offer --> early attempt at step 2 ...............     '------no---> abort: step 2 never has a whole event
+//	call step 1 --> its answer is complete --> does it go to step 2? --+-- yes --> use the early attempt's result (finish)
+//	   '--> meanwhile, stream the answer to step 2 (Offer)             '-- no ---> abort, so that step 2 never gets a whole event
 //
 // If a streamed answer is too large for memory, we keep no copy. But the next step may fail, and we then need that answer for a retry or a
 // dead letter. To get it back, the task starts over from its stored record, and this time keeps every answer (see InputNotKept).

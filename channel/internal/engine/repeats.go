@@ -127,7 +127,7 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 }
 
 // PublishOnce stores e in c as a new run, with reservation.Name as its deduplication key. If another run already has that key, e is later
-// discarded as a duplicate. PublishOnce sets reservation.Entry to the new run's ID.
+// discarded as a duplicate. PublishOnce sets reservation.Entry to the new run's internal ID (flow.Run.Entry).
 func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) error {
 	if err := eng.Capacity(c); err != nil {
 		return err

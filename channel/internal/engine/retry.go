@@ -19,14 +19,14 @@ import (
 //
 //	BeforeAttempt  decides whether to send now, wait, or give up
 //	AfterAttempt   counts a failed attempt, unless the target was busy, and schedules the next one
-//	afterConflict  waits, without counting, while the target is still processing an earlier attempt
+//	afterConflict  waits, without using up attempts, while the target is still processing an earlier attempt
 //	maxAttempts    returns the attempt limit; any new limit belongs there
 //
 // The pauses between attempts, and which responses are retryable, come from egress/backoff.go.
 //
 // When a busy target refuses a call, that does not use up an attempt. This grace ends after maxUncounted, so that an event that is always
-// refused still reaches the dead letter sink. There is no grace for a target that answers no requests at all: it is down, not busy. Waiting
-// in our own queue for the target never uses up an attempt.
+// refused still reaches the dead letter sink. There is no grace for a target that answers no requests at all: it is down, not busy (see
+// busyNotGone in egress/limiter.go). Waiting in our own queue for the target never uses up an attempt.
 const (
 	maxUncounted      = 10 * time.Minute
 	uncountedPause    = 100 * time.Millisecond

@@ -22,11 +22,12 @@ import (
 
 // Rollback configures a downgrade to a release before 0.1, which has no side logs. Waiting events are moved to ordinary logs:
 //
-//	<log>//<uid>/retry-…   an event that awaits a retry      --> a log with a copy of its subscription
-//	                       a dead letter for a sink          --> the same log, with its retries used up
-//	                       an answer for a reply address     --> a log whose subscription has no step
-//	<log>//<uid>/dead-letters                                --> a file
-//	<log>//<uid>/delivered-…                                 --> removed
+//	side log                    content                          where it goes
+//	<log>//<uid>/retry-…        an event that awaits a retry     a new log with a copy of the event's subscription
+//	                            a dead letter for a sink         that same new log, marked as having no retries left
+//	                            an answer for a reply address    a new log whose subscription only forwards to that address
+//	<log>//<uid>/dead-letters   dead letters without a sink      exported to Letters
+//	<log>//<uid>/delivered-…    events retained for replay       deleted
 type Rollback struct {
 	// Log finds or creates the channel to which the waiting events of subscription uid are moved. The last argument is true for events that
 	// the step has already answered. Log returns nil if the subscription no longer exists, and the events are then left in place.

@@ -391,8 +391,8 @@ func (r *runner) tooManyStuck() bool { return r.stuck.Load() >= int64(max(1, cap
 // errWindowFull means that no window slot became free in time.
 var errWindowFull = errors.New("the window is full")
 
-// admit waits for a free in-flight slot, and takes it. It also waits while a quarter of the slots hold tasks that are stuck on a failing
-// backend or dead letter sink, because new tasks would get stuck too.
+// admit waits for a free in-flight slot, and takes it. It also waits while a quarter of the slots hold tasks that are stuck, for example on
+// a failing backend or dead letter sink. New tasks would get stuck too.
 func (r *runner) admit() error { return r.admitBefore(nil) }
 
 // admitBefore is like admit, but returns errWindowFull if tick fires first.

@@ -19,8 +19,8 @@ import (
 //   - An event waits while a later step's log has a stray with the same key, so the oldest events move first. This cannot deadlock, because
 //     each step waits only for later steps.
 //   - A stray is appended to the log of its new step. If that is the first step, the stray is delivered before newly posted events.
-//   - A newly posted event also waits for events that still follow an old flow version. They may visit the steps in a different order, so
-//     the new event could overtake them.
+//   - A newly posted event also waits for strays in the first log, and for events that still follow an old flow version. The latter may
+//     visit the steps in a different order, so the new event could overtake them.
 //
 // Each log may be consumed by a different process, so a process has to read the other logs to find strays. It reads them once after startup
 // or an edit, and repeatedly while events wait for strays.

@@ -12,17 +12,15 @@ import (
 
 // task processes one record, from receipt to ack, on a single goroutine. It goes through these stages, which we call legs:
 //
-//	         +--- retry ---+
-//	         v             |
-//	      ToStep ----------+--- failed for good ---> ToDeadLetter ---> settled
-//	       |  ^  \                                     ^    |  ^
-//	reply  |  |   \ failed, not at the                 |    +--+ waits
-//	       |  |    \ head of the chain                 |
-//	       |  |     +--> ToSpill --> settled           |
-//	       |  |                                        |
-//	       |  +-- short circuit                        |
-//	       +----> ToReply --- failed for good ---------+
-//	                 +------> settled
+//	leg            what it does                         what follows
+//	ToStep         calls the step, with retries         ToStep again, if the answer can go to the next step in memory
+//	                                                    ToReply, if the answer must be stored or sent to a URL
+//	                                                    ToSpill, if the call fails and the event came to this step in memory
+//	                                                    ToDeadLetter, after a permanent failure
+//	                                                    the ack, if there is nothing to forward
+//	ToReply        forwards the step's answer           the ack, or ToDeadLetter after a permanent failure
+//	ToSpill        stores the event in the step's log   the ack
+//	ToDeadLetter   sends or stores the dead letter      the ack; while the sink fails, this leg is retried
 //
 // For a long wait, the task stores its event in a side log and ends. A new task continues from there.
 //
@@ -120,7 +118,7 @@ func (t *task) run() {
 	}
 }
 
-// finishCaller stores the flow's answer, if a sender is waiting for it. If that sender is a workflow run, it also wakes the run.
+// finishCaller stores the flow's answer, if the event's sender may still fetch it. If that sender is a workflow run, it also wakes the run.
 func (t *task) finishCaller(ending flow.Ending) flow.Ending {
 	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
 		ending = t.retryWrite(ending, t.caller.storeForRun)

@@ -10,7 +10,8 @@ import (
 )
 
 // Ingress checks the payload quota, but a step can still exceed it by turning a small event into a large answer. Refusing that answer would
-// repeat the call or lose its result, so package claimcheck does that only as a last resort.
+// repeat the call or lose its result, so package claimcheck does that only as a last resort, when the namespace exceeds its share of the
+// store.
 //
 // This file prevents such calls instead. A step that recently gave a large answer to a small event is a "producer". While its namespace is
 // far over quota, a producer's events wait, and ingress refuses new ones.

@@ -16,9 +16,9 @@ import (
 // An event waits in memory if the wait is short and few others are waiting. Otherwise it is stored in a side log with its
 // attempts so far (see flow/progress.go), and its record is acked. Waiting events therefore cannot fill the window:
 //
-//	leg --> action wait --> leaveWindow -- in a side log ---> the task ends
-//	 ^                            '------- in memory -------> await --+-- over ---> leg
-//	 |                                                                '-- fetching has ended ---> leave
+//	the event must wait (leaveWindow) --+-- in a side log --> the task ends
+//	                                    '-- in memory (await) --+-- the wait is over --> the task tries again
+//	                                                            '-- the runner stops --> the task ends (leave)
 //
 // A task that waits for a step's rate limiter releases its snapshot of the configuration (flow.View), so that it sees an edit of the rate.
 const (

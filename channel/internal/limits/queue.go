@@ -44,7 +44,8 @@ type Name struct {
 type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
-	// Caller is the namespace that makes the call. The Limiter can track only so many keys, and counts a new key against this namespace.
+	// Caller is the namespace that makes the call; several namespaces may call one Service. The Limiter can track only so many keys, and
+	// counts a new key against this namespace.
 	Caller string `json:"-"`
 	// Rule is a copy of the limit's settings. It applies if the limit is no longer configured, as when a run follows an older workflow
 	// definition.

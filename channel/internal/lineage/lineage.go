@@ -2,10 +2,11 @@
 // steps and idempotency keys in every process, even in one that never saw the old version. So each edited flow has a note, a small object
 // in the payload store, that lists its versions.
 //
-//	an edit is applied --> Write --> the flow's note --> Recall <-- an event from before the edit comes
+//	Write    adds to the flow's note when an edit is applied
+//	Recall   reads the note when an event from before the edit arrives
 //
-// Nothing is stored or read for a flow that was never edited or deleted. Standalone processes that share a signing key also store when each
-// version was applied, so that they agree on which is newest: see order.go.
+// A flow that was never edited or deleted has no such note, and its events cause no reads. Standalone processes that share a signing key
+// keep a second note, even for unedited flows. It says when each version was applied, so that they agree on which is newest: see order.go.
 package lineage
 
 import (

@@ -1,13 +1,13 @@
 // Package recording records what happens to runs, both in the run history and as lifecycle events.
 //
-//	task --Notes--> Page --Entry--> side log of the flow --Batch--> history.Store
-//	                  '--lifecycle event--> another side log --> the workflow's sink
+//	a task reports its work --> a Page collects it --+-- history entry ----> the flow's side log --> history.Store, in batches
+//	                                                 '-- lifecycle event --> a separate side log --> the workflow's sink
 //
 //	recorder.go   the Recorder, its dependencies and its background work
 //	flows.go      which flows are recorded, and how their runs and branches are named
 //	notes.go      follows a task from leg to leg, and sets the status of its runs when it ends
-//	page.go       one activation of one run; data.go: its data and errors; replay.go: an activation replayed after a crash
-//	arrivals.go   runs that are accepted but have no activation yet; labels.go: their labels
+//	page.go       a run's work between two waits; data.go: its data and errors; replay.go: work that is replayed after a crash
+//	arrivals.go   runs that are accepted but have not started yet; labels.go: their labels
 //	operators.go  cancelled, redriven, dropped and expired runs; removed.go: runs of a removed flow
 //	vanished.go   runs whose end was never recorded
 //	outbox.go     a size-limited side log that the Recorder writes and consumes

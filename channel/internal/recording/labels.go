@@ -11,8 +11,8 @@ import (
 )
 
 // A workflow run normally computes its labels from its input when it starts. A run that is slow to start would therefore appear in history
-// without labels. This file computes the labels for such runs, from a copy of the input. Doing that for every event on arrival would delay
-// the sender, and decode every input twice.
+// without labels. This file computes the labels from a copy of the input, if the run has not started when its "accepted" history entry is
+// written. Doing that for every event on arrival would delay the sender, and decode every input twice.
 
 // Labeller computes the labels of the run that e will start at the workflow s. CanLabel is a cheap check of whether to call Label.
 type Labeller interface {

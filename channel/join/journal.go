@@ -236,8 +236,8 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	return err
 }
 
-// Next picks a key that was complete or had timed out at the given time, and gives the caller the exclusive right to process it. It returns
-// nil if there is none. The caller must have called CatchUp since that time, so that the index is up to date.
+// Next picks a key that was due by the given time: complete, timed out, or ended early. It gives the caller the exclusive right to process
+// that key, or returns nil if there is none. The caller must have called CatchUp since that time, so that the index is up to date.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -60,8 +60,9 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// activation names the workflow run's work since its last wait, and part numbers the history entries of that work. If activation is
-	// set, the two make up an entry's ID. A replay after a crash thus produces the same IDs again (see replay.go).
+	// activation names the workflow run's work since it was last stored, and part numbers the history entries of that work. An entry's ID
+	// is normally a hash of its steps. If activation is set, it is derived from these two instead, so that a replay after a crash produces
+	// the same IDs again (see replay.go).
 	activation string
 	part       int
 	taped      []byte
@@ -163,7 +164,7 @@ func (p *Page) Wait(task, what string, until time.Time) {
 	p.Add("", history.Step{Kind: history.Wait, Task: task, At: p.now(), For: what, Until: until})
 }
 
-// SetFiles records the files that a workflow run has when it starts to wait or ends.
+// SetFiles records the files that a workflow run has when it is stored or ends.
 func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 
 // Raised records the task whose error ended the workflow run.

@@ -10,8 +10,8 @@ import (
 // After a crash, a workflow run is replayed from its call log, which records the calls that it made. That log also stores the
 // history steps, and the replay reuses the IDs of the history entries. So history shows each call once, with its original time.
 
-// Open starts recording an activation: the work that a workflow run does until its next wait. Pass the activation's name if the run logs
-// its calls for replay after a crash, and otherwise "".
+// Open starts recording an activation: the work that a workflow run does until it is stored or ends. Pass the activation's name if the run
+// logs its calls for replay after a crash, and otherwise "".
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0

@@ -23,9 +23,9 @@ import (
 
 // A log cannot delete individual records. So Cancel stores a cancellation elsewhere (cancellations.go), which takes effect in three ways:
 //
-//	Cancel --+--> a task, before each stage and after a call ---> its record is acked
-//	         +--> the leader of a join -------------------------> the run's parts are withdrawn
-//	         '--> notes for the run's links and its caller -----> 410
+//   - A task checks for it before each delivery and after each call. If the run is cancelled, the task stops and acks its record.
+//   - The leader of a join removes the run's waiting events.
+//   - Requests to the run's callback links, and a sender that waits for the run's answer, get status 410.
 //
 // A cancelled run that waits in a log, say for a retry, keeps its record until that wait is over. The record is removed sooner only if it
 // blocks later events with the same ordering key.

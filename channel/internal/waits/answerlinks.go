@@ -23,7 +23,10 @@ import (
 // One process, the leader, consumes the inbox. Before it acks the winning answer, it stores a "verdict" that names the winner. So a
 // dispatcher can always find the winner, in the verdict or in the inbox, even while there is no leader:
 //
-//	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
+//  1. It stores its answer, and waits briefly for the verdict.
+//  2. If none comes, it looks up the link's first answer in the inbox.
+//  3. It checks for a verdict again, because the leader may have acked the winner meanwhile.
+//  4. If there is still none, the answer from step 2 wins, and the dispatcher stores that verdict itself.
 
 // verdictWait is how long a POST to a callback link waits for the leader to decide whether its answer is the link's first, and so counts.
 const verdictWait = time.Second

@@ -6,9 +6,10 @@
 //
 // For each kind of wait, the parts are:
 //
-//	a Parallel or Trigger  the answers of the branches, or events of several types
-//	a late answer          the event that a step accepted with 202, and the answer posted to its link
-//	a mailbox              a workflow run and its signals
+//	a Parallel's join  the answers of the branches
+//	a Trigger's join   events of several types
+//	a late answer      the event that a step accepted with 202, and the answer posted to its callback link
+//	a run's mailbox    a waiting workflow run, and the answers and events that arrive for it (its signals)
 //
 // # How an answer posted to a callback link reaches the waiting event or run
 //

@@ -22,8 +22,8 @@ import (
 // join's leader copies the waiting events there, and then marks the originals as consumed. A crash in between is harmless, because the join
 // ignores a second copy. Two kinds of edit need this:
 //
-//	a flow is shortened, and the host is removed  --> waits for callbacks move to the step that flow.Step.Home returns
-//	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
+//   - A flow is shortened, and loses a step at which events wait for callbacks. They move to the step that flow.Step.Home returns.
+//   - A Trigger's join gets other event types or another key attribute. Each waiting event moves to the key that it would get now.
 //
 // Waiting events move only in these two cases. Otherwise they stay put, and look up their next step in the edited flow when the wait ends.
 const (

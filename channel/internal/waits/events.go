@@ -20,8 +20,10 @@ import (
 // This file routes a Broker's events to the workflow runs that listen for them. The events go through the same inbox log as the answers to
 // callbacks, so the leader sees events and answers in the order of their arrival:
 //
-//	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
-//	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
+//	Broker --> inbox --> for each matching listen filter (hear) --+-- runs are listening --> copy the event to their mailboxes
+//	                                                              '-- no run listens ------> store the event in the journal
+//
+// If a run starts to listen before a stored event expires, forwardEvents copies the event to that run's mailbox.
 
 // Listeners implements engine.Listeners: it marks and recognizes the Broker events that are meant for a workflow's listen tasks.
 type Listeners struct{}

@@ -18,11 +18,12 @@ import (
 
 // When a wait ends, one task combines the collected events (parts) into one event, and processes that at the step that owns the join:
 //
-//	wait ---> the parts are read --+-- Parallel: the first branch's answer --+--> outcome --> mark --> settled
-//	                               +-- Trigger: the event for its step ------+
-//	                               '-- incomplete: a dead letter ------------'
+//   - In a Parallel, the joined event is passed on as if it were the first branch's answer.
+//   - At a Trigger, it is delivered to the subscriber.
+//   - If the join failed, for example because parts are missing, it becomes a dead letter.
 //
-// "mark" records in the journal that the wait has ended. After a crash before that, the parts are joined again, with the same event id.
+// The task then marks the wait as ended in the journal, and acks its own record. After a crash before that mark, the parts are joined
+// again, with the same event id.
 
 // lease is a task's exclusive right to end a wait. It implements engine.Lease.
 type lease struct {

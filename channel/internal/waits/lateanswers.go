@@ -23,8 +23,8 @@ import (
 // A step with AnswersWithin receives a link with each event. If the step responds with 202, the event and the answer later posted
 // to the link become the two parts of a join at that step:
 //
-//	event --> step says 202 ------> part --+--> the task goes on as if the step had answered
-//	POST to the link --> the inbox -> part --'
+//	the step responds with 202 --> its input event --------+--> join --> the flow goes on as if the step had just answered
+//	POST to the link --> inbox log --> the posted answer --'
 //
 // This file handles the event, answerlinks.go handles requests to the link, and firstanswer.go picks the winning answer. They
 // share state through the payload store: see linknotes.go.

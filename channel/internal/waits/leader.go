@@ -22,10 +22,13 @@ import (
 
 // The step that owns a join has two side logs, an inbox and a journal. Only the leader of the inbox's consumer group opens the journal:
 //
-//	another process --> <log>//<uid>/join-ordered --> a task of the leader --.
-//	a task of the leader ----------------------------------------------------+--> <log>//<uid>/join-parts-ordered
+//	a task in another process --> inbox --> a task in the leader --+--> journal
+//	a task in the leader ------------------------------------------'
 //
-// The engine keeps consuming a step's inbox log even after an edit removes the step's join, so existing waits still end.
+// The inbox is named <log>//<uid>/join-ordered, and the journal <log>//<uid>/join-parts-ordered.
+//
+// The engine discovers, consumes and pauses the inbox like any other side log. So existing waits still end after an edit removes the
+// step's join.
 const (
 	// joinTick is how often the leader checks its leadership and the deadlines.
 	joinTick = 250 * time.Millisecond

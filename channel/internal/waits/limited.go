@@ -17,9 +17,9 @@ import (
 // A per-key limit can be enforced only by a process that sees all calls. So a step with such a limit is called by just one process, the
 // leader of the step's inbox log:
 //
-//	event --+-- another process leads --> the inbox --> a task of the leader, which asks again
-//	        +-- it gets a permit -------> the call
-//	        '-- else -------------------> the journal, and its queue --> grants.go
+//	event --+-- another process leads --> store it in the inbox, so that the leader asks for its permit
+//	        +-- it gets a permit -------> call the step
+//	        '-- it gets no permit ------> store it in the journal, and queue it for a permit (grants.go)
 //
 // A throttled event is stored with its retry state, plus the join.Part headers that the journal needs.
 

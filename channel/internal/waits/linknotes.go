@@ -170,8 +170,8 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a callback URL permanently, and stores v as the reason. Pass the waiting event's Context.Late, or the zero value if there is
-// no such event.
+// end closes a callback URL permanently, and stores v as the reason. Pass as much of the waiting event's Context.Late as is known, which
+// may be nothing.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err

@@ -17,8 +17,8 @@ import (
 // This file reads the parts of a wait and builds the joined event's data. Memory is reserved from the budget before a part is
 // read. If the parts do not fit in memory together, they are read one at a time, in two passes:
 //
-//	first   for their attributes, and for the length of the joined event
-//	second  while the payload store takes the joined event
+//  1. The first pass collects their attributes, and computes the length of the joined event.
+//  2. The second pass streams their data to the payload store, as the joined event's data.
 
 // partCopies is how many copies of a part's data are in memory during a join: one in its record, and one in the joined event.
 const partCopies = 2

@@ -17,7 +17,8 @@ import (
 // siblings.
 //
 // So each process counts the events that recursive runs send, per workflow and incoming event. A run's depth is the length of the chain of
-// events that led to it. A run counts as recursive if we have seen a run of the same workflow at a lower depth.
+// events that led to it. A run counts as recursive if we have seen a run of the same workflow at a lower depth. A loop that only starts
+// other workflows is therefore not counted.
 
 const (
 	// MaxBreadth stops a workflow that starts itself from multiplying without end. It is how many events the recursive runs may send in

@@ -21,7 +21,7 @@ import (
 
 // Before a run makes a call or returns a result, it writes everything that it has received so far (its tape) to the call log:
 //
-//	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> end marker --> ack the record
+//	compute --> log the tape --> call --> compute --> log the tape --> store the answer or the run --> log an end marker --> ack the input
 //
 // After a crash, recovery.go restores the run by replaying the call log.
 
@@ -51,16 +51,16 @@ const (
 	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute is set on a run's saved state when the run ends, in case that state is dead-lettered and redriven. The redriven run then
-// gets a new ID in the call log. Under its old ID it is marked as finished, and would be discarded as a duplicate.
+// endedAttribute is set on the state that a run was loaded from, if the run ends without saving a newer one. If that state is dead-lettered
+// and redriven, the run gets a new ID in the call log. Under its old ID it is marked as finished, and would be discarded as a duplicate.
 const endedAttribute = "sidestepended"
 
 func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the ID under which the run logs its next calls. A resumed run finds the ID in its saved state (Bookmark). A new or
-// redriven run gets a fresh ID, derived from the given name of its input record.
+// activationOf returns the ID under which the run logs its next calls. A resumed run normally finds the ID in its saved state (Bookmark).
+// A run without a bookmark, or with endedAttribute, gets a fresh ID, derived from the given name of its input record.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -90,7 +90,7 @@ func (w *activation) openChain() {
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
 	// Write a hash of the input record into our log entries. If the record is redelivered, the next task sees that the entries came from an
-	// earlier delivery, and takes over without waiting. A run woken by an answer or event (in.Lease) always writes 0 instead, because a
+	// earlier delivery, and takes over without waiting. A run woken from the journal (in.Lease) always writes 0 instead, because a
 	// different record may wake it next time.
 	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil {
 		holder := calllog.KeyOf(record)

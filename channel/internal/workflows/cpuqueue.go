@@ -11,9 +11,8 @@ import (
 
 // This file schedules CPU time fairly among workflow runs.
 //
-//	namespace a --+-- workflow 1: w1 w2 w3    The next turn goes to the namespace that has used the least CPU time, then to its
-//	              '-- workflow 2: w4          workflow that has used the least, then to the run that has waited longest.
-//	namespace b ----- workflow 3: w5
+// The next turn goes to the namespace that has used the least CPU time. Within that namespace it goes to the workflow that has used the
+// least, and within that workflow to the run that has waited longest.
 //
 // The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so an idle workflow cannot save up CPU time. Most long
 // computations pause regularly, but some do not, and those could occupy every slot. So there are two spare slots: one for a workflow that

@@ -23,8 +23,9 @@ import (
 //	raise the crash count --> compute --> lower it again
 //	'------------------ no other run computes ---------'
 //
-// If the process dies while computing, the count stays raised. At MaxCrashes the work is rejected. Once the work gets past the computation
-// that crashed, its count is reset, so that unrelated kills do not add up against a healthy run.
+// If the process dies while the suspect computes, the count stays raised. A crash while it waits for a call is not counted. At MaxCrashes
+// the work is rejected. Once the work gets past the computation that crashed, its count is reset, so that unrelated kills do not add up
+// against a healthy run.
 //
 // Each count is a small object in the payload store, called a note.
 //

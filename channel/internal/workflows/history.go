@@ -60,7 +60,7 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep adds the newest history entry to the call log's next write, so that the entry survives a crash. Use it only for entries that
+// tapeStep adds the newest history.Step to the call log's next write, so that the step survives a crash. Use it only for steps that
 // crash recovery cannot recreate, such as a call's attempts.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
@@ -111,7 +111,7 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Add only a failed or abandoned call's response here. This history entry is copied to the call log, which gets a successful
+			// Add only a failed or abandoned call's response here. This history.Step is copied to the call log, which gets a successful
 			// response anyway. To avoid logging that twice, recordAnswer adds it after the copy is made.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)

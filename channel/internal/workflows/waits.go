@@ -25,7 +25,7 @@ import (
 // answers and events, called signals, are sent to that key. So as long as a run expects a signal, it also spends its sleeps and retry
 // delays there.
 //
-//	activation --park--> mailbox --a signal, or its time--> Wake: the run gets its signals --> the next activation
+//	park stores the run in its mailbox --> a signal arrives, or the deadline passes --> Wake gives the run its signals --> the run goes on
 //
 // Package waits implements the mailboxes and delivers the signals.
 

@@ -53,7 +53,8 @@ type entry struct {
 
 // A record consists of a format byte followed by entries. Numbers are little-endian, and field sizes are in bytes:
 //
-//	flags:1 run:16 number:4 at:8, and for a mark due:8, or else id:8 after:8 holder:8 length:4 data
+//	end marker   flags:1 run:16 number:4 at:8 due:8
+//	other entry  flags:1 run:16 number:4 at:8 id:8 after:8 holder:8 length:4 data
 const (
 	format     = 1
 	commonSize = 1 + len(Key{}) + 4 + 8

@@ -68,8 +68,8 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 const maxListed = 1000
 
 // ForHistory lists the files to delete if the run is later erased from history, even those that have signed URLs. Files that may still be
-// needed are counted but not listed. These are shared files, the run's output (passedOn, which may be nil), and all files of an unfinished
-// run.
+// needed are counted but not listed. These are shared files, an output that another flow may need (passedOn, or nil), and all files of an
+// unfinished run.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {

@@ -15,7 +15,7 @@ const (
 	// One process may reserve 1/freeShare of the store's free space.
 	freeShare = 3
 	// A namespace that has had no active run for aloneAfter may start one even if the store seems too full. Waiting longer would not help,
-	// because none of its runs is about to free space. The run may also need less than we estimate.
+	// because the files of its finished runs are deleted by then. The run may also need less than we estimate.
 	aloneAfter = time.Minute
 	// A run that is expected to store fewer than smallNeed bytes starts without a reservation.
 	smallNeed = 1 << 20

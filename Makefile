@@ -52,7 +52,7 @@ PLAIN := $(RACE_IF_SHORT) ./internal/workflow ./internal/testing/archtest ./conf
 TESTFLAGS ?= -short
 test: export GOGC ?= 400
 test: export SIDESTEP_FEW_SEEDS ?= 1
-test: ## what to run after a change: every package, without what takes long
+test: ## what to run after a change: every package (or PACKAGES=./colocate/...), without what takes long
 	$(GO) test $(TESTFLAGS) -vet=off -timeout 40m $(PACKAGES)
 
 check: ## every test, with the race detector, on real brokers, and those of the modules beside the main one
@@ -115,8 +115,8 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 	$(GO) test -vet=off -count=1 -timeout 90m -run BetterOfStaying ./colocate/balance/
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
-test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 3h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/
+test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; several hours on two cores)
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 6h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/
 
 lint: lint-code ## format, vet, staticcheck, tidy and generated files
 	@hack/check-generated

@@ -9,7 +9,7 @@ import (
 type Quoter interface {
 	Backend
 	// SetQuota limits the bytes in each namespace's logs and side logs. A negative value means no limit. With 0, the limit equals the
-	// store's remaining free space, if the backend knows it. One namespace can then fill at most half of the store.
+	// store's remaining free space, if the backend knows it. A namespace that shares the store can then fill at most half of it.
 	//
 	// Only Publisher.Room, the check before accepting a new event, enforces the quota. Publish ignores it.
 	SetQuota(bytes int64)

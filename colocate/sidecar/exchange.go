@@ -421,7 +421,7 @@ func copyTo(w io.Writer, r io.Reader) (_ int64, err error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, r, buf[:])
 }
 
-// Close closes the chain, once the answer has been sent or abandoned.
+// Close releases the answer's file and the request's other resources. It is called once the answer has been sent or abandoned.
 func (s *sending) Close() error {
 	if s.chain == nil {
 		return nil

@@ -43,8 +43,8 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// Redirect replies from the next step's deleted channel to its temporary channel. The map is keyed by subscription name, but the
-		// channel name works too: after the first step, a channel and its subscription share a name.
+		// The step still replies to the next step's channel, which was deleted with the flow. Send the replies to the temporary channel
+		// that replaces it. We look that up by the next step's name, which is the same as the name of its deleted channel.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}

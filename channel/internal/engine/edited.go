@@ -136,8 +136,8 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. Pass earlier=true if s is answering a call from some
-// time ago, for example by callback.
+// isAffectedByEdit reports whether a flow edit requires rerouting the answer of s. Pass earlier=true if the answer is not the direct
+// response to a call, but came by callback, for example.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false

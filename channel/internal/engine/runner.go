@@ -60,7 +60,7 @@ type runner struct {
 	// endSession are set by r.subscribe.
 	session    context.Context
 	endSession atomic.Pointer[context.CancelCauseFunc]
-	// queue is the context for waiting until the step can take another call. It is cancelled with r.work, or when the step is paused.
+	// Requests that are queued for the step wait under this context. It ends when r.work ends, or when the step is paused.
 	queue    context.Context
 	endQueue context.CancelCauseFunc
 

@@ -94,7 +94,8 @@ func (links *Links) URL(s *flow.Step, key string) LinkURL {
 	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}
 }
 
-// Attach adds the link to the request's event, and asks for the LinkTermHeaders of the response.
+// Attach adds the callback URL to the request's event. It also makes the client keep the response headers with which a step
+// configures its callback.
 func (u LinkURL) Attach(req *egress.Request) {
 	req.Event, req.Fields = req.Event.With(event.Attribute{Name: LinkAttribute, Value: u.Text}), LinkTermHeaders
 }

@@ -239,7 +239,7 @@ func remarks(step *flowStep) (all []string) {
 	if since := step.AttemptSince; since != nil && time.Since(*since) >= hangsFrom {
 		hangs := fmt.Sprintf("has %s since %s", plural(step.Attempts, "event", "events"), terminal.Age(time.Since(*since)))
 		if step.AttemptUntil != nil {
-			hangs += " without an answer; the timeout ends in " + terminal.Age(max(0, time.Until(*step.AttemptUntil)))
+			hangs += " without an answer; the timeout ends in " + terminal.Age(time.Until(*step.AttemptUntil))
 		}
 		all = append(all, hangs)
 	}

@@ -20,10 +20,10 @@ func Brief(d time.Duration) string {
 	return fmt.Sprintf("%.0f d", d.Hours()/24)
 }
 
-// Age formats an elapsed or remaining time, with no unit finer than whole seconds.
+// Age formats an elapsed or remaining time, with no unit finer than whole seconds. A deadline that has passed is "0 s" away.
 func Age(d time.Duration) string {
 	if d < 100*time.Second {
-		return fmt.Sprintf("%.0f s", d.Truncate(time.Second).Seconds())
+		return fmt.Sprintf("%.0f s", max(0, d).Truncate(time.Second).Seconds())
 	}
 	if d < 100*time.Minute {
 		return fmt.Sprintf("%.0f min", d.Minutes())

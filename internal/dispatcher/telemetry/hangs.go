@@ -118,7 +118,7 @@ func (b *busyTarget) hangs(ctx context.Context, d Attempts, now time.Time) strin
 		n = max(n, int(all[0].Here()))
 	}
 	text := fmt.Sprintf("%s has not answered for %s; %s %s", b.what, brief(now.Sub(b.since)), events(n), verb(n, "waits", "wait"))
-	if !b.until.IsZero() {
+	if b.until.After(now) {
 		text += "; its timeout ends in " + brief(b.until.Sub(now))
 	}
 	return text

@@ -23,34 +23,55 @@ func (s *slowStep) Send(_ context.Context, r *egress.Request, _ egress.Format, _
 	return fine
 }
 
+// startSlowStep sends seven events to a step that takes 91 s for each, whatever its timeout.
+func startSlowStep(t *testing.T, timeout time.Duration) (*logRecorder, *channel.Dispatcher) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	r, step, b := tell(t), new(slowStep), membackend.NewStore(membackend.Options{}).Connect()
+	r.Remember(NewHistory(HistoryLimits{}))
+	d, err := channel.New(channel.Config{Backend: b, Sender: step, Observer: r.Metrics, Window: 2, Key: make([]byte, 32)})
+	must(err)
+	t.Cleanup(func() { must(d.Close(context.Background())) })
+	c := &channel.Channel{Namespace: "default", Name: "order-kn-sequence-0", Subscriptions: []*channel.Subscription{{
+		UID: "u", Step: "charge", Subscriber: &egress.Target{URL: "http://charge"}, Policy: egress.Policy{Timeout: timeout},
+	}}}
+	_, err = b.EnsureLog(t.Context(), c.Log())
+	must(err)
+	must(b.EnsureGroup(t.Context(), c.Log().Name, backend.Group{Name: "u"}))
+	_, err = d.Apply(&channel.Table{Channels: []*channel.Channel{c}})
+	must(err)
+	go r.TellHangs(t.Context(), d)
+
+	step.takes.Store(int64(91 * time.Second))
+	for range 7 {
+		must(d.Publish(t.Context(), c, &event.Event{SpecVersion: "1.0", ID: "1", Source: "/s", Type: "t"}))
+	}
+	return r, d
+}
+
+// On a starved machine, a call ends some time after its timeout.
+func TestTellHangs_LeavesOutATimeoutThatHasPassed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := startSlowStep(t, 15*time.Second)
+		time.Sleep(time.Hour)
+		r.want(t,
+			"at=10s msg=step charge of default/order has not answered for 10s; 7 events wait; its timeout ends in 5s",
+			"at=20s msg=step charge of default/order has not answered for 20s; 7 events wait",
+			"at=1m20s msg=step charge of default/order has not answered for 1m20s; 7 events wait",
+			"at=1m32s msg=step charge of default/order has answered after 1m32s",
+		)
+	})
+}
+
 func TestAStepThatHangsIsLoggedLikeOneThatFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		must := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		r, step, b := tell(t), new(slowStep), membackend.NewStore(membackend.Options{}).Connect()
-		r.Remember(NewHistory(HistoryLimits{}))
-		d, err := channel.New(channel.Config{Backend: b, Sender: step, Observer: r.Metrics, Window: 2, Key: make([]byte, 32)})
-		must(err)
-		defer func() { must(d.Close(context.Background())) }()
-		c := &channel.Channel{Namespace: "default", Name: "order-kn-sequence-0", Subscriptions: []*channel.Subscription{{
-			UID: "u", Step: "charge", Subscriber: &egress.Target{URL: "http://charge"}, Policy: egress.Policy{Timeout: 10 * time.Minute},
-		}}}
-		_, err = b.EnsureLog(t.Context(), c.Log())
-		must(err)
-		must(b.EnsureGroup(t.Context(), c.Log().Name, backend.Group{Name: "u"}))
-		_, err = d.Apply(&channel.Table{Channels: []*channel.Channel{c}})
-		must(err)
-		go r.TellHangs(t.Context(), d)
-
-		step.takes.Store(int64(91 * time.Second))
-		for range 7 {
-			must(d.Publish(t.Context(), c, &event.Event{SpecVersion: "1.0", ID: "1", Source: "/s", Type: "t"}))
-		}
+		r, d := startSlowStep(t, 10*time.Minute)
 		time.Sleep(time.Second)
 		if got, want := Awaited(d), "step charge of default/order, which has 2 events"; got != want {
 			t.Errorf("awaited is %q, want %q", got, want)

@@ -23,7 +23,8 @@ const (
 // to zero.
 func (s *scene) revision(name, traffic string) { s.t.Helper(); s.revisionOf("greet", name, traffic) }
 
-// revisionOf adds a revision to the given Knative Service.
+// revisionOf adds a revision to the given Knative Service. Its pods are limited, because Serving would answer the backlog after a kill
+// with dozens of pods, and starting those starves a small node.
 func (s *scene) revisionOf(service, name, traffic string) {
 	s.t.Helper()
 	s.apply(fmt.Sprintf(`
@@ -34,7 +35,7 @@ spec:
   template:
     metadata:
       name: %[5]s-%[1]s
-      annotations: {autoscaling.knative.dev/window: 10s}
+      annotations: {autoscaling.knative.dev/window: 10s, autoscaling.knative.dev/max-scale: "3"}
     spec:
       containers:
       - image: %[2]s

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// plan builds the next table from the one that the files declare. It adds back the removed channels and subscriptions, so that they can
+// plan builds the next table from the table that the files declare. It adds back the removed channels and subscriptions, so that they can
 // drain, and sets their deadlines. After the deadline, remaining events are kept but not delivered. A channel whose flow still exists
 // drains without a time limit. plan modifies nothing but s.Deadlines.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {

@@ -16,7 +16,7 @@ import (
 )
 
 // Events that wait, such as for a retry, are stored in extra "side logs", which releases before 0.1 do not read. So a rollback moves them
-// to ordinary logs. It lists those in the state file as removed channels, which makes the old release deliver their events.
+// to ordinary logs. It lists the new logs in the state file as removed channels, which makes the old release deliver their events.
 //
 //	side log default/greet-0//<uid>/retry-4s  -->  ordinary log default/greet-0.<new uid>, which drains without a time limit
 //

@@ -53,7 +53,7 @@ type frame struct {
 	Until moment `json:"until,omitempty"`
 
 	// In a loop, Items is the list to loop over, Next is the next iteration to start, and Outputs collects a parallel loop's results. In a
-	// listen task, Items lists the awaited events, and Outputs holds those that have arrived.
+	// listen task, Items lists the awaited events, and Outputs holds the events that have arrived.
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`

@@ -27,7 +27,7 @@ const (
 const meshRole = "sidecars"
 
 // keepMeshServices creates the meshService in every namespace that has sidecars, as long as any dispatcher has an Istio proxy. It deletes
-// those that are no longer needed, but only if Sidestep created them.
+// the Services that are no longer needed, but only if Sidestep created them.
 func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	var dispatchers corev1.PodList
 	err := k.Client.List(ctx, &dispatchers, client.InNamespace(k.Namespace),

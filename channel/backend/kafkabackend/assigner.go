@@ -40,7 +40,7 @@ type assigner struct {
 	committed         chan struct{} // closed when the commit in flight ends
 	waiters           []chan error  // notified once all acks received so far are committed
 	// Other processes send us acks as messages in the coordination topic. These fields are offsets in that topic: acksRead marks the last
-	// ack message that we have read, and "confirmed" the last one that we have reported back as committed.
+	// ack message that we have read, and "confirmed" the last ack message that we have reported back as committed.
 	acksRead, confirmed int64
 	last                time.Time // time of the last commit
 

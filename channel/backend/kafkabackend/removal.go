@@ -150,7 +150,7 @@ func highestRanked(peers []string, of string) (first string) {
 // span is a range of offsets in a partition.
 type span struct{ start, end int64 }
 
-// removable returns, for each partition, the range of records that are old enough to delete: those that existed at the previous cleanup.
+// removable returns, for each partition, the range of records that existed at the previous cleanup, and so may be deleted.
 // Newer records may be needed by a consumer group that has just started, and that we cannot see yet.
 func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transport.Partition]span, error) {
 	var all []transport.Partition

@@ -364,7 +364,7 @@ func configs(answer any) (map[string]map[string]string, error) {
 	return has, nil
 }
 
-// correctSettings compares the topics' current settings ("has") with the required ones, and changes those that are wrong.
+// correctSettings compares the topics' current settings ("has") with the required settings, and corrects the differences.
 func (b *Backend) correctSettings(ctx context.Context, topics []topicRules, has map[string]map[string]string) error {
 	r := &incrementalalterconfigs.Request{}
 	for _, t := range topics {

@@ -105,7 +105,7 @@ func (k *catalog) owned(e *logEntry) bool {
 }
 
 // lookupSide returns a side log's valid catalog entry. There can be several entries, for example if processes raced to create the log. The
-// valid entry is the oldest one whose main log and group still exist.
+// oldest entry whose main log and group still exist is valid.
 func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool) {
 	for _, e := range c.live {
 		if (!found || e.birth < holds.birth) && k.owned(e) {
@@ -217,7 +217,7 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 }
 
 // removeLeft runs periodically, and deletes side logs whose main log or group is gone. A dead process or an older release can leave them
-// behind. It deletes only those that its previous run found too, in case another process is just recreating the main log.
+// behind. It deletes only side logs that its previous run found too, in case another process is just recreating the main log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)

@@ -327,7 +327,7 @@ func (b *Backend) reconnected() {
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)
 	b.spawn(func() {
-		// This may be a different server, or one that has lost its data. Check that our catalog is still there, and then run checkServer.
+		// The server may have been replaced, or have lost its data. Check that our catalog is still there, and then run checkServer.
 		for attempts := 0; ; attempts++ {
 			err := b.catalog.renew(b.ctx)
 			if err == nil {

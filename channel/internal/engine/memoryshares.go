@@ -238,7 +238,7 @@ func (s *MemoryShares) leave(of *memoryShare) {
 	}
 }
 
-// grant unblocks every Grow call that may proceed, starting with those that already hold the most memory. s.mu must be held.
+// grant unblocks every Grow call that may proceed, starting with the callers that already hold the most memory. s.mu must be held.
 func (s *MemoryShares) grant() {
 	if len(s.waiters) == 0 {
 		return

@@ -27,7 +27,7 @@ import (
 // A task takes a fresh snapshot of the configuration (flow.View) for each attempt, so a retry sees the latest edits.
 //
 // Each leg returns an Outcome, from which route.go chooses the next leg. A task delegates its work to the helper types listed here. A
-// helper may use those in lower rows, and must not modify the task's LegState:
+// helper may use the helpers in lower rows, and must not modify the task's LegState:
 //
 //	sender      makes HTTP attempts                 queueEntry  preserves per-key ordering
 //	answerer    answers a waiting caller

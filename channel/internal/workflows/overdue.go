@@ -29,7 +29,7 @@ func (w *activation) noteFailure(o *engine.Outcome) {
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
 // isStale reports whether an event is too old for a redriven run. Such a run gets the events that expired while it was a dead letter, but
-// not those that had expired before it failed.
+// not the events that had expired before it failed.
 func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
 	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)

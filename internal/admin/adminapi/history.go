@@ -169,7 +169,7 @@ type Seen struct {
 	MaxBytes int64   `json:"maxBytes"`
 	Sample   float64 `json:"sample"`
 	Events   []Event `json:"events"`
-	// Searched is set if the search for the id also covered the events in storage. Stored lists those that were found only there.
+	// Searched is set if the search for the id also covered the events in storage. Stored lists the events found only there.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
 	// Older is the EventChoice.Before value for the next page, or nil on the last page.

@@ -33,7 +33,7 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
-	// Show the most recently posted event first. If one event started several runs, show those in the order in which they started.
+	// Show the most recently posted event first. If one event started several runs, show the runs in the order in which they started.
 	posted := make(map[string]time.Time)
 	for _, r := range runs { // runs are sorted latest first, so the earliest start wins
 		posted[r.Run.Entry()] = r.Run.Started

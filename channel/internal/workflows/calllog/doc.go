@@ -2,7 +2,7 @@
 // workflow has one call log, which is a side log. The package treats the data of entries as opaque.
 //
 // A run's work between two checkpoints is called an activation. It writes a chain of entries, each of which names its predecessor. If two
-// processes execute the same run, their entries name the same predecessor, and the one that is first in the log wins.
+// processes execute the same run, their entries name the same predecessor, and the entry that is first in the log wins.
 //
 //	a1 <- a2 <- b3 <- b4        process a writes entries a1 and a2, and stalls; process b takes over and writes b3 and b4
 //	       ^--------------- a3  process a resumes and writes a3, but must not act on it, because b3 came first

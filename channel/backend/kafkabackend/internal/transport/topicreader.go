@@ -247,7 +247,7 @@ func (t *TopicReader) poll(l *link) error {
 }
 
 // restart rewinds the reader to the start of the topic, which may have a new ID. It first calls notify(), in which the reader's owner
-// discards what it has read so far. That way, nobody sees the new topic ID together with data from the old topic.
+// discards the records read so far. That way, nobody sees the new topic ID together with data from the old topic.
 func (t *TopicReader) restart(id TopicID, notify func()) {
 	notify()
 	t.mu.Lock()

@@ -195,6 +195,7 @@ func TestValuesChangeWhatTheySay(t *testing.T) {
 		{"history: null", []any{"StatefulSet sidestep-history", "spec", "serviceName"}, `"sidestep-history"`},
 		{"history: {enabled: false}", []any{"StatefulSet sidestep-history"}, `null`},
 		{"store: {enabled: false}\nconfig: {backend: kafka, kafka: {brokers: ['a:1']}}", []any{"StatefulSet sidestep-store"}, `null`},
+		{"admission: {refuseChannelChanges: false}", []any{"ValidatingAdmissionPolicyBinding sidestep-channel-changes"}, `null`},
 		{"injector: {enabled: false}", []any{"MutatingWebhookConfiguration sidestep-injector"}, `null`},
 		{"tls: {enabled: true, issuer: {name: ours}}", []any{"Certificate sidestep-dispatcher-server-tls", "spec", "issuerRef"}, `{"group":"cert-manager.io","kind":"ClusterIssuer","name":"ours"}`},
 		{"monitoring: {enabled: true}", []any{"PodMonitor sidestep", "spec", "podMetricsEndpoints", 0, "path"}, `"/metrics"`},

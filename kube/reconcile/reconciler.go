@@ -164,6 +164,8 @@ type work struct {
 	admin    *swapbackend.Backend
 	// subscriptions caches the Subscriptions fetched during this reconciliation.
 	subscriptions map[types.UID]*unstructured.Unstructured
+	// reachable is set once a Service is known to lead to the channel. A Trigger's channel has no Service.
+	reachable bool
 	// again is the requeue delay, or 0 for no requeue.
 	again time.Duration
 }

@@ -69,10 +69,17 @@ func (w *work) reach(ctx context.Context) error {
 		return nil
 	}
 	err := w.ensureService(ctx)
+	if errors.As(err, new(addressTakenError)) {
+		w.c.Status.Address, w.c.Status.Addresses = nil, nil
+		w.c.Conditions().MarkFalse(v1alpha1.ConditionChannelServiceReady, reasonAddressTaken, "%v", err)
+		w.soon(takenPoll)
+		return nil
+	}
 	if err != nil {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionChannelServiceReady, "ServiceFailed", "%v", err)
 		return err
 	}
+	w.reachable = true
 	w.c.Conditions().MarkTrue(v1alpha1.ConditionChannelServiceReady)
 	return nil
 }
@@ -91,8 +98,7 @@ func (w *work) ensureService(ctx context.Context) error {
 		return err
 	}
 	if !metav1.IsControlledBy(got, w.c) {
-		return fmt.Errorf("there is a Service %s/%s that is not this channel's; delete it, or give the channel another name",
-			got.Namespace, got.Name)
+		return w.foreignService(ctx, got)
 	}
 	if got.Spec.Type == want.Spec.Type && got.Spec.ExternalName == want.Spec.ExternalName {
 		return nil
@@ -193,7 +199,7 @@ func (w *work) attend(ctx context.Context) {
 		w.subscribers(was, nil)
 		return
 	}
-	known := manage.GetCondition(v1alpha1.ConditionDispatchersReady).IsTrue() && (status.Address != nil || w.c.Spec.Trigger != nil)
+	known := manage.GetCondition(v1alpha1.ConditionDispatchersReady).IsTrue() && (status.Address != nil || !w.reachable)
 	if known && w.Dispatchers.none(ctx) {
 		known = false // not ready until a new dispatcher starts and replies
 	}
@@ -250,6 +256,11 @@ func (w *work) address(ctx context.Context, known bool) {
 	manage, status := w.c.Conditions(), &w.c.Status
 	if w.c.Spec.Trigger != nil {
 		manage.MarkTrueWithReason(v1alpha1.ConditionAddressable, "NotNeeded", "events come from the Broker alone")
+		return
+	}
+	if !w.reachable && status.Address == nil { // Knative moves a Broker's Subscriptions to any channel that has an address
+		why := manage.GetCondition(v1alpha1.ConditionChannelServiceReady)
+		manage.MarkFalse(v1alpha1.ConditionAddressable, why.GetReason(), "%s", why.GetMessage())
 		return
 	}
 	if !known {

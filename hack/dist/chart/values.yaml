@@ -65,6 +65,10 @@ history:
 injector:
   enabled: true
 
+# Refuses the edit of a Sequence's or Parallel's kind of channel to or from SidestepChannel, which loses events: docs/moving.md.
+admission:
+  refuseChannelChanges: true
+
 # The dispatchers' certificate, for Knative's transport-encryption. Needs cert-manager.
 tls:
   enabled: false

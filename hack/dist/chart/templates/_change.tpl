@@ -72,6 +72,7 @@
 {{- else if eq $dir "config/serving" }}{{ if .Values.dispatcher.readAutoscalers }}yes{{ end }}
 {{- else if eq $dir "config/monitoring" }}{{ if .Values.monitoring.enabled }}yes{{ end }}
 {{- else if hasSuffix "-injector.yaml" .path }}{{ if .Values.injector.enabled }}yes{{ end }}
+{{- else if hasSuffix "-channel-changes.yaml" .path }}{{ if dig "refuseChannelChanges" true (default (dict) .Values.admission) }}yes{{ end }}
 {{- else if hasSuffix "-roles-pods.yaml" .path }}{{ if .Values.dispatcher.readPods }}yes{{ end }}
 {{- else if hasSuffix "-roles-serving.yaml" .path }}{{ if .Values.dispatcher.readIngresses }}yes{{ end }}
 {{- else if hasSuffix "-store.yaml" .path }}{{ if .Values.store.enabled }}yes{{ end }}

@@ -23,6 +23,9 @@ import (
 type Config struct {
 	// Paths lists YAML files, or folders of them. At least one is required unless Flow is set.
 	Paths []string
+	// Recursive and Services are as in manifest.Loader.
+	Recursive bool
+	Services  map[string]string
 	// Flow, if set, is run instead of the files in Paths.
 	Flow *Flow
 	// Listen and Admin are the addresses of ingress and of the admin server.
@@ -76,6 +79,11 @@ type Flow struct {
 	Amend func(t *channel.Table, uid func(kind, namespace, name string) string) error
 	// Began is called with the ingress and admin addresses once the process accepts events.
 	Began func(events, admin string)
+}
+
+// Loader returns the loader for the files in c.Paths.
+func (c *Config) Loader() manifest.Loader {
+	return manifest.Loader{Env: c.Env, Services: c.Services, Recursive: c.Recursive}
 }
 
 func (c *Config) Validate() error {

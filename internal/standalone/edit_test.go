@@ -203,7 +203,7 @@ func TestWatcherKnowsWhichFilesConcernIt(t *testing.T) {
 	if err := os.WriteFile(single, []byte(channelYAML), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	w, err := openWatcher([]string{dir + "/", single})
+	w, err := openWatcher([]string{dir + "/", single}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,12 +6,11 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
-	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // objects serves the objects in the files as JSON Lines. It reads the files on each request, to keep nothing in memory.
 func (p *process) objects(w http.ResponseWriter, _ *http.Request) {
-	all, err := manifest.Objects(p.Paths)
+	all, err := p.Loader().Objects(p.Paths)
 	if err != nil {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusServiceUnavailable)

@@ -14,11 +14,16 @@ import (
 // We therefore ignore an edit that leaves a file empty, instead of removing all of the file's objects. To really remove them, delete the
 // file, or leave only a comment in it.
 
-// emptied returns an error if a file that used to have content is empty in the snapshot.
+// emptied returns an error if a file that used to have content is empty in the snapshot, or is no manifest any more.
 func emptied(filled map[string]bool, files *manifest.Snapshot) error {
 	for _, f := range files.Files {
 		if filled[f.Name] && !hasContent(f) {
 			return fmt.Errorf("%s is empty: it is read once it is written; to remove what it named, delete it or leave a comment in it", f.Name)
+		}
+	}
+	for _, name := range files.Unrelated {
+		if filled[name] {
+			return fmt.Errorf("%s has no kind any more: to remove what it named, delete it or leave only a comment in it", name)
 		}
 	}
 	return nil

@@ -55,7 +55,7 @@ func (p *process) readEdits(ctx context.Context, undo *closers) {
 	reading.Go(func() { panics.Restart(ctx, p.Logger, "parsing edits", p.parseSnapshots) })
 }
 
-func (p *process) snapshot() *manifest.Snapshot { return manifest.Loader{Env: p.Env}.Snapshot(p.Paths) }
+func (p *process) snapshot() *manifest.Snapshot { return p.Loader().Snapshot(p.Paths) }
 
 func (p *process) takeSnapshots(ctx context.Context) {
 	p.files.run(ctx, p.Logger, func() {

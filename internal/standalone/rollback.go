@@ -12,7 +12,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
-	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // Events that wait, such as for a retry, are stored in extra "side logs", which releases before 0.1 do not read. So a rollback moves them
@@ -34,7 +33,7 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 		return 0, 0, err
 	}
 	p := &process{Config: c, progress: newProgress(c.Logger)}
-	if p.set, err = (manifest.Loader{Env: c.Env}).Load(c.Paths); err != nil {
+	if p.set, err = c.Loader().Load(c.Paths); err != nil {
 		return 0, 0, err
 	}
 	var undo closers

@@ -125,7 +125,7 @@ func (p *process) read() (err error) {
 		return nil
 	}
 	// Watch the files before reading them, so that no edit is missed.
-	p.files, p.watchErr = openWatcher(p.Paths)
+	p.files, p.watchErr = openWatcher(p.Paths, p.Recursive)
 	files := p.snapshot()
 	if p.set, err = files.Parse(); err != nil {
 		return err

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // debounce is how long files must be unchanged before they are read, because editors write in several steps.
@@ -27,18 +29,19 @@ const debounce = 200 * time.Millisecond
 // It watches folders rather than files, because editors replace a file with a new one of the same name. Kubernetes does the same
 // with a symlink.
 type watcher struct {
-	notify  *fsnotify.Watcher
-	paths   []string        // the configured paths, with symlinks unresolved
-	names   map[string]bool // the resolved paths, and the symlinks that lead to them
-	folders map[string]bool // the folders whose YAML files are read
+	notify    *fsnotify.Watcher
+	paths     []string // the configured paths, with symlinks unresolved
+	recursive bool
+	names     map[string]bool // the resolved paths, and the symlinks that lead to them
+	folders   map[string]bool // the folders whose YAML files are read
 }
 
-func openWatcher(paths []string) (*watcher, error) {
+func openWatcher(paths []string, recursive bool) (*watcher, error) {
 	n, err := fsnotify.NewWatcher()
 	if err != nil {
 		return nil, fmt.Errorf("watch files: %w", err)
 	}
-	w := &watcher{notify: n, paths: paths}
+	w := &watcher{notify: n, paths: paths, recursive: recursive}
 	if err := w.rescan(); err != nil {
 		n.Close()
 		return nil, err
@@ -48,6 +51,19 @@ func openWatcher(paths []string) (*watcher, error) {
 
 // rescan resolves the paths and watches the resulting folders. Any change on disk may alter what the paths resolve to.
 func (w *watcher) rescan() error {
+	// A subfolder that is created before its new parent is watched causes no event, so scan until the folders stay the same.
+	for scans := 1; ; scans++ {
+		before := w.folders
+		if err := w.scan(); !w.recursive || scans == maxScans || maps.Equal(before, w.folders) {
+			return err
+		}
+	}
+}
+
+// maxScans keeps a tree that changes all the time from holding up an edit.
+const maxScans = 4
+
+func (w *watcher) scan() error {
 	w.names, w.folders = make(map[string]bool), make(map[string]bool)
 	for _, path := range w.paths {
 		if path == stdin {
@@ -57,28 +73,37 @@ func (w *watcher) rescan() error {
 		if err != nil {
 			return err
 		}
-		entries, err := os.ReadDir(at)
-		if err != nil {
-			continue // nothing to list: a plain file, or a missing path (loading the files reports that)
-		}
-		w.folders[at] = true
-		for _, e := range entries {
-			if e.Type()&fs.ModeSymlink != 0 && isManifest(e.Name()) {
-				if _, err := w.follow(filepath.Join(at, e.Name())); err != nil {
-					return err
-				}
+		for _, dir := range (manifest.Loader{Recursive: w.recursive}).Folders(at) {
+			if err := w.addFolder(dir); err != nil {
+				return err
 			}
 		}
 	}
+	// Renew the existing watches, too, because a folder may have been replaced by another of the same name.
+	for _, dir := range w.notify.WatchList() {
+		_ = w.notify.Remove(dir)
+	}
 	var errs []error
 	for dir := range w.watched() {
-		// Renew an existing watch, too, because the folder may have been replaced by another of the same name.
-		_ = w.notify.Remove(dir)
 		if err := w.notify.Add(dir); err != nil {
 			errs = append(errs, fmt.Errorf("watch %s: %w", dir, err))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// addFolder adds dir to w.folders, and follows the symlinks among its manifests.
+func (w *watcher) addFolder(dir string) error {
+	w.folders[dir] = true
+	entries, _ := os.ReadDir(dir) // loading the files reports the error
+	for _, e := range entries {
+		if e.Type()&fs.ModeSymlink != 0 && isManifest(e.Name()) {
+			if _, err := w.follow(filepath.Join(dir, e.Name())); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // watched returns the folders in which something may change.
@@ -170,7 +195,16 @@ func (w *watcher) concerns(name string) bool {
 	name = filepath.Clean(name)
 	base := filepath.Base(name)
 	// The prefix ".." matches the symlink ..data, which Kubernetes replaces when a mounted ConfigMap changes.
-	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, ".."))
+	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, "..") || w.isSubfolder(name))
+}
+
+// isSubfolder reports whether name is a subfolder whose files are read, or was one at the last scan.
+func (w *watcher) isSubfolder(name string) bool {
+	if !w.recursive || strings.HasPrefix(filepath.Base(name), ".") {
+		return false
+	}
+	info, err := os.Lstat(name)
+	return w.folders[name] || err == nil && info.IsDir()
 }
 
 // isManifest reports whether a file with this name is loaded when its folder is given as a path.

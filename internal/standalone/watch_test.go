@@ -90,7 +90,7 @@ func TestFilesAreWatchedForWhatTheyLeadTo(t *testing.T) {
 			if err := edit("0"); err != nil {
 				t.Fatal(err)
 			}
-			w, err := openWatcher([]string{path})
+			w, err := openWatcher([]string{path}, false)
 			if err != nil {
 				t.Fatal(err)
 			}

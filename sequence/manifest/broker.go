@@ -3,6 +3,8 @@ package manifest
 import (
 	"strings"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -58,7 +60,7 @@ func (d *document) decodeTrigger(root value) {
 	d.decodeMeta(root, subdomainName())
 	t := &trigger{
 		Trigger: sequence.Trigger{Namespace: d.meta.namespace, Name: d.meta.name, Ordering: d.ordering()},
-		broker:  objectKey{sequence.BrokerKind, d.meta.namespace, "default"},
+		broker:  objectKey{sequence.BrokerKind, d.meta.namespace, defaultBroker},
 	}
 	t.join = d.triggerJoin(t.Ordering)
 	var spec filter.Spec
@@ -107,8 +109,43 @@ func (d *document) decodeTrigger(root value) {
 			brokerAt.problem("no %s is declared in these files; declare it%s", t.broker, ix.near(t.broker))
 		}
 	})
+	d.useBroker(brokerAt, t.broker)
 	d.placeStep(t.Name, root)
 	d.load.set.triggers = append(d.load.set.triggers, t)
+}
+
+// defaultBroker is the Broker that needs no declaration. Clusters often create it for each namespace, so projects leave it out.
+const defaultBroker = "default"
+
+// defaultBrokerUse is a place in the files that names a namespace's default Broker.
+type defaultBrokerUse struct {
+	key objectKey
+	at  value
+}
+
+func (d *document) useBroker(at value, key objectKey) {
+	if key.name == defaultBroker {
+		d.load.defaults = append(d.load.defaults, defaultBrokerUse{key, at})
+	}
+}
+
+// implyBrokers adds each default Broker that the files use and do not declare.
+func (l *loading) implyBrokers() {
+	for _, use := range l.defaults {
+		if _, declared := l.declared[use.key]; declared {
+			continue
+		}
+		l.declared[use.key] = use.at
+		l.set.brokers = append(l.set.brokers, &sequence.Broker{Namespace: use.key.namespace, Name: defaultBroker})
+		use.at.doc.pass(use.at, "%s is implied, as no file declares it; a cluster must have it", use.key)
+		var object yaml.Node
+		if l.keep != nil && object.Encode(map[string]any{
+			"apiVersion": sequence.EventingVersion, "kind": sequence.BrokerKind,
+			"metadata": map[string]string{"namespace": use.key.namespace, "name": defaultBroker},
+		}) == nil {
+			l.keep(&object)
+		}
+	}
 }
 
 // ordering reads a Trigger's delivery ordering from its annotations.
@@ -116,8 +153,14 @@ func (d *document) ordering() string {
 	if at, ok := d.meta.annotationAt[orderingAnnotation]; ok {
 		return at.oneOf(sequence.Unordered, sequence.PerKey)
 	}
-	if at, ok := d.meta.annotationAt[kafkaOrderingAnnotation]; ok && at.oneOf("ordered", "unordered") == "ordered" {
-		return sequence.PerKey
+	if at, ok := d.meta.annotationAt[kafkaOrderingAnnotation]; ok {
+		switch strings.ToLower(d.meta.annotations[kafkaOrderingAnnotation]) { // Knative ignores the letter case
+		case "ordered":
+			return sequence.PerKey
+		case "unordered":
+		default:
+			at.oneOf("ordered", "unordered")
+		}
 	}
 	return ""
 }

@@ -3,7 +3,6 @@ package manifest
 import (
 	"cmp"
 	"maps"
-	"net/url"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
@@ -17,17 +16,18 @@ import (
 //   - An object in one of the files at paths replaces the object of the same name in the capture.
 //   - A step that has no address in the files gets its cluster address. The caller must make sure
 //     that nothing is called there against the user's will.
-//   - The URL of a cluster Service is replaced by the Service's local address, if the files declare one.
 //   - Settings in the files are ignored in favour of the defaults, because they name the brokers and stores of the original
 //     installation.
 func LoadCapture(name string, data []byte, paths []string) (*Set, error) {
-	l := newLoading()
+	return Loader{}.LoadCapture(name, data, paths)
+}
+
+// LoadCapture is like the package-level LoadCapture, but applies the options in o.
+func (o Loader) LoadCapture(name string, data []byte, paths []string) (*Set, error) {
+	files := o.Snapshot(paths)
+	l := files.loading
 	l.set.captured = true
-	for _, path := range paths {
-		for _, file := range l.list(path) {
-			l.readFile(file)
-		}
-	}
+	files.decode()
 	l.replaced = maps.Clone(l.declared)
 	l.read(name, data)
 	l.set.Config = defaultConfig()
@@ -52,22 +52,14 @@ func clusterAddress(r *sequence.Ref, namespace string) string {
 	return "http://" + r.Name + "." + cmp.Or(r.Namespace, namespace) + ".svc.cluster.local"
 }
 
-// here rewrites the in-cluster URL of a Service to the Service's address on this machine. If the files declare none, it returns u.
-func (ix *index) here(u *url.URL) *url.URL {
-	namespace, name := sequence.ServiceAt(u.Hostname())
-	at, err := url.Parse(ix.referents[objectKey{serviceKind, namespace, name}].address)
-	if err != nil || at.Host == "" {
-		return u
-	}
-	moved := *u
-	moved.Scheme, moved.Host = at.Scheme, at.Host
-	return &moved
-}
-
 // Objects reads the files at paths, and returns the objects that make up their flows, including the steps' Services. Each is an
 // unstructured map with the fields as written, like an object from the Kubernetes API.
-func Objects(paths []string) ([]map[string]any, error) {
-	l := newLoading()
+func Objects(paths []string) ([]map[string]any, error) { return Loader{}.Objects(paths) }
+
+// Objects is like the package-level Objects, but applies the options in o.
+func (o Loader) Objects(paths []string) ([]map[string]any, error) {
+	files := o.Snapshot(paths)
+	l := files.loading
 	var all []map[string]any
 	l.keep = func(n *yaml.Node) {
 		var o map[string]any
@@ -75,11 +67,7 @@ func Objects(paths []string) ([]map[string]any, error) {
 			all = append(all, o)
 		}
 	}
-	for _, path := range paths {
-		for _, file := range l.list(path) {
-			l.readFile(file)
-		}
-	}
+	files.decode()
 	if _, err := l.finish(); err != nil {
 		return nil, err
 	}

@@ -103,6 +103,12 @@ func (d *document) destination(v value, mixed fields) *sequence.Destination {
 		return dest
 	case dest.Ref != nil && !ref.complete():
 		return dest
+	case dest.Ref == nil:
+		d.useURL(uri, dest.URI)
+	case dest.Ref.Kind == serviceKind:
+		d.useService(ref.name, dest.Ref.Namespace, dest.Ref.Name, dest.Ref.APIVersion == servingVersion)
+	case dest.Ref.Kind == sequence.BrokerKind && !d.load.set.captured:
+		d.useBroker(ref.name, objectKey{sequence.BrokerKind, dest.Ref.Namespace, dest.Ref.Name})
 	}
 	d.load.checks = append(d.load.checks, func(ix *index) {
 		_, why := ix.resolve(dest, d.meta.namespace)
@@ -111,7 +117,7 @@ func (d *document) destination(v value, mixed fields) *sequence.Destination {
 		case why.part == uriPart:
 			uri.problem("%s", why.message)
 		default:
-			ref.part(why.part).problem("%s", why.message)
+			why.report(ref.part(why.part))
 		}
 	})
 	return dest

@@ -55,6 +55,6 @@ spec:
 	fmt.Println(err)
 	// Output:
 	// pics.yaml:7: spec.steps[0].uri: bad URL "127.0.0.1:9101": want an absolute URL with http or https
-	// pics.yaml:8: spec.steps[1].ref.name: no Service "caption" in namespace "default" is declared in these files; declare it or use uri
+	// pics.yaml:8: spec.steps[1].ref.name: Service "caption" has no address here; declare it with the annotation sidestep.dev/address, or run with: --service caption=http://127.0.0.1:PORT
 	// pics.yaml:9: spec.steps[1].delivery.timout: unknown field; did you mean timeout?
 }

@@ -28,12 +28,20 @@ const (
 type unresolved struct {
 	part    part
 	message string
+	// listed is set if the message would only repeat that of reportMissingAddresses.
+	listed bool
 }
 
 func (u *unresolved) Error() string { return u.message }
 
 func nowhere(p part, format string, args ...any) *unresolved {
-	return &unresolved{p, fmt.Sprintf(format, args...)}
+	return &unresolved{part: p, message: fmt.Sprintf(format, args...)}
+}
+
+func (u *unresolved) report(at value) {
+	if !u.listed || at.doc.load.set.captured {
+		at.problem("%s", u.message)
+	}
 }
 
 // referent is a resolved Ref: one of our channels, or a Service's address.
@@ -44,6 +52,7 @@ type referent struct {
 
 	annotations tables.Annotations
 	knative     bool // set for a Knative Service
+	external    bool // set if the address comes from spec.externalName
 }
 
 // index holds the lookup tables for resolving a Destination's ref or URI to a channel or an address.
@@ -113,11 +122,12 @@ func (svc service) server() string {
 
 func (svc service) referent(key objectKey) referent {
 	if svc.address == "" && !svc.broken {
-		return referent{knative: svc.knative, why: nowhere(namePart,
-			"%s declares no address; give it the annotation %s: http://HOST:PORT", key, addressAnnotation)}
+		why := nowhere(namePart, "%s declares no address; give it the annotation %s: http://HOST:PORT", key, addressAnnotation)
+		why.listed = key.canBeGiven()
+		return referent{knative: svc.knative, why: why}
 	}
 	svc.annotations.BehindProxy = svc.knative
-	return referent{address: svc.address, annotations: svc.annotations, knative: svc.knative}
+	return referent{address: svc.address, annotations: svc.annotations, knative: svc.knative, external: svc.external}
 }
 
 // find resolves a Ref from a namespace.
@@ -138,8 +148,14 @@ func (ix *index) find(r sequence.Ref, namespace string) referent {
 		}
 		return p
 	}
-	return referent{why: nowhere(namePart, "no %s is declared in these files; declare it or use uri%s", objectKey{r.Kind, namespace, r.Name},
-		ix.near(objectKey{r.Kind, namespace, r.Name}))}
+	return referent{why: ix.undeclared(objectKey{r.Kind, namespace, r.Name}, "use uri")}
+}
+
+func (ix *index) undeclared(key objectKey, alternative string) *unresolved {
+	hint := ix.near(key)
+	why := nowhere(namePart, "no %s is declared in these files; declare it or %s%s", key, alternative, hint)
+	why.listed = hint == "" && key.canBeGiven()
+	return why
 }
 
 // near returns a hint that suggests the declared object whose name is most similar to the missing name.
@@ -160,11 +176,17 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 		if why != "" {
 			return channel.Destination{}, nowhere(uriPart, "bad URL %q: %s", d.URI, why)
 		}
+		if ref, moved := ix.serviceAt(d.URI, namespace); ref != nil {
+			return ix.annotatedTarget(moved, d.CACerts, ix.find(*ref, namespace).annotations), nil
+		}
 		return ix.target(u, d.CACerts), nil
 	}
 	p := ix.find(*d.Ref, namespace)
 	if p.why != nil && ix.captured {
 		p = referent{address: clusterAddress(d.Ref, namespace)}
+		if _, moved := ix.serviceAt(p.address, namespace); moved != nil {
+			p.address = moved.String()
+		}
 	}
 	if p.why != nil {
 		return channel.Destination{}, p.why
@@ -188,15 +210,23 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 	if _, why := parseURL(u.String()); why != "" {
 		return channel.Destination{}, nowhere(uriPart, "bad URL %q: %s", u, why)
 	}
-	dest := ix.target(u, d.CACerts)
-	if dest.Channel == "" {
-		p.annotations.Apply(&dest.Target)
-	}
-	return dest, nil
+	return ix.annotatedTarget(u, d.CACerts, p.annotations), nil
 }
 
-// step returns the step settings that the annotations of the Service r specify. They are empty if r is nil.
-func (ix *index) step(r *sequence.Ref, namespace string) (s tables.Step) {
+func (ix *index) annotatedTarget(u *url.URL, caCerts string, annotations tables.Annotations) channel.Destination {
+	dest := ix.target(u, caCerts)
+	if dest.Channel == "" {
+		annotations.Apply(&dest.Target)
+	}
+	return dest
+}
+
+// step returns the step settings that the annotations of d's Service specify. They are empty if d names no Service.
+func (ix *index) step(d *sequence.Destination, namespace string) (s tables.Step) {
+	r := d.Ref
+	if r == nil {
+		r, _ = ix.serviceAt(d.URI, namespace)
+	}
 	if r != nil {
 		s.Annotations = ix.find(*r, namespace).annotations
 	}
@@ -213,11 +243,14 @@ func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 		p, declared := ix.referents[objectKey{serviceKind, namespace, says}]
 		switch {
 		case !declared:
-			return p, nowhere(namePart, "no Service %q is declared in these files; declare it, or give a URL", says)
+			return p, ix.undeclared(objectKey{serviceKind, namespace, says}, "give a URL")
 		case p.why != nil:
 			return p, p.why
 		}
 		return p, nil
+	}
+	if _, moved := ix.serviceAt(says, namespace); moved != nil {
+		says = moved.String()
 	}
 	u, why := parseURL(says)
 	switch {
@@ -231,9 +264,6 @@ func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 
 // target returns the destination for a URL: the channel with that address, or else the URL itself.
 func (ix *index) target(u *url.URL, caCerts string) channel.Destination {
-	if ix.captured {
-		u = ix.here(u)
-	}
 	if u.User == nil && u.RawQuery == "" {
 		if log, ok := ix.byURL(u); ok {
 			return channel.Destination{Channel: log}
@@ -246,6 +276,11 @@ func (ix *index) byURL(u *url.URL) (log string, ok bool) {
 	if u.Scheme == ix.base.Scheme && strings.EqualFold(u.Host, ix.base.Host) {
 		log, ok = strings.CutPrefix(u.Path, "/")
 		_, known := ix.channels[log]
+		if !known { // Knative's broker ingress has each Broker at /NAMESPACE/NAME
+			namespace, name, _ := strings.Cut(log, "/")
+			log = ix.referents[objectKey{sequence.BrokerKind, namespace, name}].channel
+			known = log != ""
+		}
 		return log, ok && known
 	}
 	if u.Scheme != "http" || u.Path != "" && u.Path != "/" {

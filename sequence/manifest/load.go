@@ -32,9 +32,9 @@ var stdin = sync.OnceValues(func() ([]byte, error) { return readAll(os.Stdin) })
 func readAll(r io.Reader) ([]byte, error) { return io.ReadAll(io.LimitReader(r, maxFileBytes+1)) }
 
 // Load reads the given files and folders, in order. In a folder it reads the files that end in .yaml, .yml or .json (in any
-// letter case), sorted by name. It skips subfolders, as kubectl does, and hidden files, which editors leave behind. A file that
-// is named twice is read once. A folder without any such file is an error, because that usually means that a volume is not
-// mounted.
+// letter case), sorted by name. It skips subfolders, as kubectl does (see Loader.Recursive), and hidden files, which editors
+// leave behind. A file that is named twice is read once. A folder without any such file is an error, because that usually
+// means that a volume is not mounted.
 //
 // The error, unless nil, is of type Problems.
 func Load(paths []string) (*Set, error) { return Loader{}.Load(paths) }
@@ -57,13 +57,16 @@ func ParseOnCluster(name string, data []byte) (*Set, error) {
 // loading is the state of one Load.
 type loading struct {
 	env      map[string]string // see Loader.Env
+	given    map[string]string // see Loader.Services
 	decode   func(*document, value)
 	secrets  bool                // whether config-sidestep may name Secrets
 	keep     func(*yaml.Node)    // if not nil, called with each object
 	replaced map[objectKey]value // objects from local files, which override objects of the same name in a capture file
 	files    []string
-	known    map[string]bool // files already read, keyed by absolute path
+	known    map[string]bool   // files already read, keyed by absolute path
+	texts    map[string][]byte // content of each file, until finish returns
 	problems Problems
+	skipped  Problems // notices about subfolders that were not read
 
 	places map[*sequence.Destination]Problem // if not nil, collects the source position of each destination
 
@@ -72,13 +75,16 @@ type loading struct {
 	set      *Set
 	declared map[objectKey]value // source position of each object's name
 	configs  map[string]value    // source position of each ConfigMap's name
-	checks   []func(*index)      // checks that need all objects
+	uses     []serviceUse
+	defaults []defaultBrokerUse
+	checks   []func(*index) // checks that need all objects
 }
 
 func newLoading() *loading {
 	return &loading{
 		decode:   (*document).decode,
 		known:    make(map[string]bool),
+		texts:    make(map[string][]byte),
 		set:      newSet(),
 		declared: make(map[objectKey]value),
 		configs:  make(map[string]value),
@@ -98,53 +104,6 @@ func (l *loading) add(p *Problem) {
 	if len(l.problems) < maxProblems {
 		l.problems = append(l.problems, p)
 	}
-}
-
-// list expands a path to files.
-func (l *loading) list(path string) []string {
-	if path == Stdin {
-		return []string{path}
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		l.unreadable(path, err)
-		return nil
-	}
-	if !info.IsDir() {
-		return []string{path}
-	}
-	entries, err := os.ReadDir(path) // sorted by name
-	if err != nil {
-		l.unreadable(path, err)
-		return nil
-	}
-	var files []string
-	for _, e := range entries {
-		name := e.Name()
-		ext := filepath.Ext(name)
-		switch strings.ToLower(ext) {
-		case ".yaml", ".yml", ".json":
-		default:
-			continue
-		}
-		if strings.HasPrefix(name, ".") {
-			continue
-		}
-		file := filepath.Join(path, name)
-		if strings.TrimSuffix(name, ext) == "kustomization" { // kustomize's own configuration, not a manifest
-			l.set.Notices = append(l.set.Notices, &Problem{File: file, Message: "is passed over: give what kustomize makes of it with -f -"})
-			continue
-		}
-		// Skip directories. Use os.Stat instead of e.Type to follow symbolic links, which a mounted ConfigMap consists of.
-		if info, err := os.Stat(file); err == nil && info.IsDir() {
-			continue
-		}
-		files = append(files, file)
-	}
-	if len(files) == 0 {
-		l.add(&Problem{File: path, Message: "has no file that ends in .yaml, .yml or .json"})
-	}
-	return files
 }
 
 func (l *loading) unreadable(path string, err error) {
@@ -204,6 +163,7 @@ func (l *loading) read(file string, data []byte) {
 	}
 	// Remove byte order marks from the middle of the text, where concatenating files leaves them.
 	data = bytes.ReplaceAll(data, []byte("\n"+byteOrderMark), []byte("\n"))
+	l.texts[file] = data
 	known := len(l.problems)
 	l.documents(file, data)
 	if at := unseenIndent.FindIndex(data); at != nil && len(l.problems) > known {
@@ -359,14 +319,24 @@ func notText(data []byte) (line int) {
 
 // finish runs the checks that need all objects, and returns the Set or its problems.
 func (l *loading) finish() (*Set, error) {
+	l.giveAddresses()
+	l.implyBrokers()
 	ix := l.set.index(TableOptions{})
 	l.checkClashes()
 	for _, check := range l.checks {
 		check(ix)
 	}
-	if len(l.problems) > 0 {
-		return nil, l.problems.sorted(l.files)
+	if !l.secrets { // the advice for a template does not fit a ConfigMap on a cluster
+		l.nameTemplates()
 	}
+	if !l.set.captured {
+		l.reportMissingAddresses()
+	}
+	l.texts, l.uses = nil, nil // the Set's workflows keep l alive
+	if len(l.problems) > 0 {
+		return nil, append(l.problems.sorted(l.files), l.skipped...) // a missing object may be in a skipped subfolder
+	}
+	l.set.Notices = append(l.set.Notices, l.skipped...)
 	l.set.Files = slices.Clone(l.files)
 	return l.set, nil
 }

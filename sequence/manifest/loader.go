@@ -18,6 +18,11 @@ type Loader struct {
 	Env map[string]string
 	// Partial lets workflows refer to Services, flows and Brokers that are not in the files. It is meant for tests.
 	Partial bool
+	// Services gives Services their addresses, keyed by NAME (in every namespace) or NAMESPACE/NAME. An entry wins over the annotation
+	// sidestep.dev/address, has the same form, and also stands for a Service that no file declares.
+	Services map[string]string
+	// Recursive also reads the folders beneath a folder, and passes over the files that have no object or workflow.
+	Recursive bool
 }
 
 // Load is like the package-level Load, but applies the options in o.

@@ -81,9 +81,10 @@ func (d *document) localSteps(v value, p *LocalPod) {
 		lines[step.Service] = serviceAt.line
 		p.Steps = append(p.Steps, step)
 		key := objectKey{serviceKind, p.Namespace, step.Service}
+		d.useService(serviceAt, key.namespace, key.name, false)
 		d.load.checks = append(d.load.checks, func(ix *index) {
 			if found := ix.find(sequence.Ref{APIVersion: "v1", Kind: serviceKind, Name: key.name}, key.namespace); found.why != nil {
-				serviceAt.problem("%s", found.why.message)
+				found.why.report(serviceAt)
 			}
 		})
 	})

@@ -71,7 +71,8 @@ func TestAFolderIsReadInTheOrderOfNamesButNotWhatIsBeneath(t *testing.T) {
 	if got := names(t, set); !slices.Equal(got, []string{"a", "b", "c", "d"}) {
 		t.Errorf("got %v", got)
 	}
-	if len(set.Notices) != 1 || !strings.Contains(set.Notices.Error(), "kustomization.yaml: is passed over") {
+	if len(set.Notices) != 2 || !strings.Contains(set.Notices.Error(), "kustomization.yaml: is passed over") ||
+		!strings.HasSuffix(set.Notices.Error(), "read only with -R: beneath, folder.yaml") {
 		t.Errorf("notices are %v", set.Notices)
 	}
 }
@@ -417,7 +418,7 @@ kind: Sequence
 metadata: {name: s}
 spec: {steps: [{ref: {apiVersion: v1, kind: Service, name: prise}}]}
 `))
-	if err == nil || !strings.HasSuffix(err.Error(), "; did you mean price?") {
+	if err == nil || !strings.Contains(err.Error(), "; did you mean price?\n") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -46,6 +46,9 @@ func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (
 	case s.Subscriber.Ref != nil:
 		return withPath(s.Subscriber.Ref.Name, s.Subscriber.URI), false
 	}
+	if ref, u := b.index.serviceAt(s.Subscriber.URI, s.Namespace); ref != nil {
+		return withPath(ref.Name, u.Path), false
+	}
 	name = StepName(b.services, address)
 	return name, strings.Contains(name, "/")
 }

@@ -75,9 +75,15 @@ func (d *document) annotations(s *service) {
 		}
 	}
 	if shadow := s.annotations.Shadow; shadow != "" {
+		at := d.meta.annotationAt[shadowAnnotation]
+		if strings.Contains(shadow, "://") {
+			d.useURL(at, shadow)
+		} else {
+			d.useService(at, d.meta.namespace, shadow, false)
+		}
 		d.load.checks = append(d.load.checks, func(ix *index) {
 			if _, why := ix.shadowAt(shadow, d.meta.namespace); why != nil {
-				d.meta.annotationAt[shadowAnnotation].problem("%s", why.message)
+				why.report(at)
 			}
 		})
 	}

@@ -3,6 +3,8 @@ package manifest
 // Snapshot is the content that some files had at one time. Taking it is much quicker than parsing it.
 type Snapshot struct {
 	Files []File
+	// Unrelated names the files that were passed over because they belong to another tool, such as package.json.
+	Unrelated []string
 
 	options Loader
 	loading *loading
@@ -18,8 +20,15 @@ type File struct {
 func (o Loader) Snapshot(paths []string) *Snapshot {
 	s := &Snapshot{options: o, loading: newLoading()}
 	for _, path := range paths {
-		for _, file := range s.loading.list(path) {
-			s.loading.fetch(file, func(name string, data []byte) { s.Files = append(s.Files, File{name, data}) })
+		for _, file := range s.loading.list(path, o, paths) {
+			s.loading.fetch(file, func(name string, data []byte) {
+				if file != path && o.isUnrelated(name, data) {
+					s.Unrelated = append(s.Unrelated, name)
+					s.loading.notice(name, "is passed over: it has no kind, and is no workflow")
+				} else {
+					s.Files = append(s.Files, File{name, data})
+				}
+			})
 		}
 	}
 	return s
@@ -28,12 +37,16 @@ func (o Loader) Snapshot(paths []string) *Snapshot {
 // Parse returns the Set that Load would have returned when the Snapshot was taken. It must be called at most once.
 func (s *Snapshot) Parse() (*Set, error) {
 	l := s.loading
-	l.env, l.set.captured = s.options.Env, s.options.Partial
-	for _, f := range s.Files {
-		l.read(f.Name, f.Data)
-	}
-	if s.options.Partial {
+	l.set.captured = s.options.Partial
+	if s.decode(); s.options.Partial {
 		l.assumeBrokers()
 	}
 	return l.finish()
+}
+
+func (s *Snapshot) decode() {
+	s.loading.env, s.loading.given = s.options.Env, s.options.Services
+	for _, f := range s.Files {
+		s.loading.read(f.Name, f.Data)
+	}
 }

@@ -159,7 +159,7 @@ func (b *tableBuilder) subscription(s *sequence.Subscription, log string) (*chan
 		return nil, fmt.Errorf("reply: %w", err)
 	}
 	if in.Subscriber != nil {
-		in.Step = b.index.step(s.Subscriber.Ref, s.Namespace)
+		in.Step = b.index.step(s.Subscriber, s.Namespace)
 		in.Step.Name, in.Step.SharesHost = b.stepName(s, log, in.Subscriber.Target.Display())
 	}
 	return b.build.Subscription(c, in), nil

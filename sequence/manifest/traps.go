@@ -34,7 +34,7 @@ func (s *Set) Traps() (all Problems) {
 			}
 		}
 	}
-	return slices.Concat(all, s.misplaced, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
+	return slices.Concat(all, s.misplaced, s.unaddressed, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
 }
 
 // missedRepeats warns if a workflow deduplicates events but its Broker does not. The workflow's setting covers only events posted directly

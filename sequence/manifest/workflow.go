@@ -118,7 +118,7 @@ func (d *document) decodeWorkflow(root value) {
 	}
 	d.load.checks = append(d.load.checks, func(ix *index) {
 		for _, name := range slices.Sorted(maps.Keys(p.IfUnrepeatable)) {
-			if trap, to := p.IfUnrepeatable[name], w.targets[name]; to != nil && ix.step(to.Ref, w.Namespace).Unrepeatable {
+			if trap, to := p.IfUnrepeatable[name], w.targets[name]; to != nil && ix.step(to, w.Namespace).Unrepeatable {
 				d.placeIn(origin, trap).slip(trap.Name)
 			}
 		}
@@ -168,6 +168,9 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 			w.broker, w.brokerAt = &objectKey{sequence.BrokerKind, w.Namespace, v.word("the name of a Broker")}, v
 			if isString(v.node) {
 				checkLabel(v, w.broker.name)
+			}
+			if !d.load.set.captured {
+				d.useBroker(v, *w.broker)
 			}
 			d.load.checks = append(d.load.checks, func(ix *index) {
 				if _, there := ix.referents[*w.broker]; !there && !ix.captured {
@@ -240,7 +243,7 @@ func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destinatio
 	target := d.destination(v, nil)
 	d.load.checks = append(d.load.checks, func(ix *index) {
 		to, why := ix.resolve(target, w.Namespace)
-		switch step := ix.step(target.Ref, w.Namespace); {
+		switch step := ix.step(target, w.Namespace); {
 		case why != nil: // already reported by d.destination
 		case to.Channel == w.Namespace+"/"+w.Name:
 			v.problem("is the workflow itself; loop with for or then")
@@ -329,7 +332,7 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 				to = &flow.Destination{Channel: ref.Namespace + "/" + ref.Name} // treat the target as a flow, although the files do not declare it
 			}
 			step.Targets[name] = *to
-			if b.index.step(target.Ref, w.Namespace).Unrepeatable {
+			if b.index.step(target, w.Namespace).Unrepeatable {
 				step.Unrepeatable = append(step.Unrepeatable, name)
 			}
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
-	"github.com/sidestep-dev/sidestep/sequence/manifest"
+	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 
 // Check is the command "check".
@@ -17,21 +17,20 @@ var Check = Command{
 }
 
 func runCheck(_ context.Context, p Program, args []string) error {
-	var paths []string
+	var c standalone.Config
 	flags := p.flagSet("check", "[-f] PATH ... [FLAGS]",
 		"Reads files as standalone does. The exit status is 2 if they cannot be used;\nwarnings do not change it.")
-	pathFlag(flags, &paths)
-	env := envFlag(flags)
+	fileFlags(flags, &c)
 	more, err := p.parseArguments(flags, args)
 	if err != nil {
 		return err
 	}
-	if paths = append(paths, more...); len(paths) == 0 {
+	if c.Paths = append(c.Paths, more...); len(c.Paths) == 0 {
 		return usageError{errNoFile}
 	}
-	set, err := manifest.Loader{Env: env}.Load(paths)
+	set, err := c.Loader().Load(c.Paths)
 	if err == nil {
-		err = set.CheckEnv("--env", env)
+		err = set.CheckEnv("--env", c.Env)
 	}
 	if err != nil {
 		return usageError{err}

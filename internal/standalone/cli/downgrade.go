@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
-	"github.com/sidestep-dev/sidestep/sequence/manifest"
+	"github.com/sidestep-dev/sidestep/internal/standalone"
 )
 
 // Downgrade is the command "downgrade".
@@ -17,7 +17,7 @@ var Downgrade = Command{
 }
 
 func runDowngrade(ctx context.Context, p Program, args []string) error {
-	var paths []string
+	var c standalone.Config
 	flags := flag.NewFlagSet("downgrade", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" downgrade -f PATH [-f PATH ...] [FLAGS]\n\n"+
@@ -25,18 +25,17 @@ func runDowngrade(ctx context.Context, p Program, args []string) error {
 			"need. Dispatchers may keep running. Start the older build within an hour.\n\nFlags:\n")
 		flags.PrintDefaults()
 	}
-	pathFlag(flags, &paths)
-	env := envFlag(flags)
+	fileFlags(flags, &c)
 	if err := p.parseFlags(flags, args); err != nil {
 		return err
 	}
 	if err := onlyFlags(flags); err != nil {
 		return err
 	}
-	if len(paths) == 0 {
+	if len(c.Paths) == 0 {
 		return usageError{errNoFile}
 	}
-	set, err := manifest.Loader{Env: env}.Load(paths)
+	set, err := c.Loader().Load(c.Paths)
 	if err != nil {
 		return usageError{err}
 	}

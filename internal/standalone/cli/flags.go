@@ -71,6 +71,29 @@ func envFlag(f *flag.FlagSet) map[string]string {
 	return env
 }
 
+// serviceFlag defines the flag --service, and returns the map that gets its values.
+func serviceFlag(f *flag.FlagSet) map[string]string {
+	services := map[string]string{}
+	f.Func("service", "`NAME=URL` of a Service, declared or not; NAME may be NAMESPACE/NAME; may be given several times", func(pair string) error {
+		name, address, found := strings.Cut(pair, "=")
+		if !found {
+			return errors.New("want NAME=URL, such as billing=http://127.0.0.1:9301")
+		}
+		if earlier, twice := services[name]; twice && earlier != address {
+			return errors.New("the Service is given twice; for several replicas, write NAME=URL,URL")
+		}
+		services[name] = address
+		return nil
+	})
+	return services
+}
+
+// recursiveFlag defines -R and --recursive, as kubectl has them.
+func recursiveFlag(f *flag.FlagSet, recursive *bool) {
+	f.BoolVar(recursive, "R", false, "also read the subfolders of each folder")
+	f.BoolVar(recursive, "recursive", false, "the same as -R")
+}
+
 // nearFlag returns a "did you mean" hint if err is about an undefined flag that resembles a known one.
 func nearFlag(f *flag.FlagSet, err error) string {
 	_, name, undefined := strings.Cut(err.Error(), "not defined: -")

@@ -57,6 +57,8 @@ func (p Program) replayFlags(args []string) (c replay.Config, err error) {
 			c.Paths = append(c.Paths, path)
 			return nil
 		})
+	c.Loader.Services = serviceFlag(flags)
+	recursiveFlag(flags, &c.Loader.Recursive)
 	flags.BoolVar(&c.Remote, "call-remote", false, "call steps that are on other machines, too, where FILE says that they are")
 	output := flags.String("output", "text", "`FORMAT` of the report: text or json")
 	level := flags.String("log-level", "error", "least `LEVEL` that is logged: debug, info, warn or error")

@@ -29,8 +29,7 @@ func runRollback(ctx context.Context, p Program, args []string) error {
 			"dispatcher first, and give the same files and flags as to it.\n\nFlags:\n")
 		flags.PrintDefaults()
 	}
-	pathFlag(flags, &c.Paths)
-	c.Env = envFlag(flags)
+	fileFlags(flags, &c)
 	flags.StringVar(&c.Data, "data", "",
 		"`FOLDER` for what must outlive the process (default $XDG_STATE_HOME/sidestep or ~/.local/state/sidestep)")
 	flags.StringVar(&c.Key, "key", "", "`FILE` of the key that processes on one external broker have in common")

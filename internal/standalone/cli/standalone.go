@@ -40,10 +40,12 @@ func runStandalone(ctx context.Context, p Program, args []string) error {
 
 var errNoFile = errors.New("no file: give at least one with -f")
 
-// pathFlag defines the flag -f, which names the files.
-func pathFlag(flags *flag.FlagSet, paths *[]string) {
+// fileFlags defines the flags that name the files and say how to read them.
+func fileFlags(flags *flag.FlagSet, c *standalone.Config) {
+	c.Env, c.Services = envFlag(flags), serviceFlag(flags)
+	recursiveFlag(flags, &c.Recursive)
 	flags.Func("f", "`PATH` of a YAML file, or of a folder of them, or - for the standard input; may be given several times", func(s string) error {
-		*paths = append(*paths, s)
+		c.Paths = append(c.Paths, s)
 		return nil
 	})
 }
@@ -53,8 +55,7 @@ func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 	flags := p.flagSet("standalone", "-f PATH [-f PATH ...] [FLAGS]",
 		"Runs the flows in the files until SIGTERM or SIGINT. Edits to the files apply\n"+
 			"while it runs. A second signal ends it at once; nothing stored is lost.")
-	pathFlag(flags, &c.Paths)
-	c.Env = envFlag(flags)
+	fileFlags(flags, &c)
 	flags.StringVar(&c.Listen, "listen", "127.0.0.1:8080", "`ADDRESS` that takes events; port 0 chooses a free one")
 	flags.StringVar(&c.Admin, "admin", "127.0.0.1:9090",
 		"`ADDRESS` of the page of flows, /healthz, /readyz, /metrics, /debug/hops, /debug/dead-letters and /debug/pprof")

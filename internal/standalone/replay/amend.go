@@ -144,7 +144,7 @@ func remedy(address string) string {
 			return "write into " + address + " what may be secret and was left out"
 		}
 		if namespace, name := sequence.ServiceAt(u.Hostname()); name != "" {
-			return fmt.Sprintf("set the annotation sidestep.dev/address of the Service %s/%s", namespace, name)
+			return fmt.Sprintf("set the annotation sidestep.dev/address of the Service %s/%s, or add --service %[2]s=URL", namespace, name)
 		}
 	}
 	return "write an address of this machine in place of " + egress.Display(address)

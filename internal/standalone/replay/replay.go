@@ -26,6 +26,8 @@ type Config struct {
 	File string
 	// Paths lists files whose objects replace the objects of the same name in the capture.
 	Paths []string
+	// Loader reads the capture and Paths.
+	Loader manifest.Loader
 	// Remote also allows calls to steps on other machines.
 	Remote bool
 	// JSON prints the report as one JSON object instead of text.
@@ -88,7 +90,7 @@ func (r *replay) read() (err error) {
 		return r.wrong("cannot be read: %v", err)
 	}
 	// Load the flow first, because package manifest has the better messages for YAML errors.
-	if r.set, err = manifest.LoadCapture(r.name, text, r.Paths); err != nil {
+	if r.set, err = r.Loader.LoadCapture(r.name, text, r.Paths); err != nil {
 		return err
 	}
 	if r.captured, err = capture.Read(text); err != nil {

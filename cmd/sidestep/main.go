@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 	"github.com/sidestep-dev/sidestep/kube/tunnel"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 func main() {
@@ -27,7 +28,10 @@ func run() int {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	return command.Run(ctx, command.Program{
 		Name: os.Args[0], Args: os.Args[1:], Version: version.String(),
-		In: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Connect: tunnel.Connect,
+		In: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Connect: tunnel.Connect, ReadCluster: tunnel.Read,
+		ReadFiles: func(paths []string, recursive bool) ([]map[string]any, error) {
+			return manifest.Loader{Recursive: recursive}.Unstructured(paths)
+		},
 		Local: local(cli.Init, cli.Test, cli.Check, cli.Standalone, cli.Schema),
 	})
 }

@@ -43,6 +43,7 @@ var checkedElsewhere = map[string]string{
 	"docs/installing.md":    "the tests of hack/dist, which build a release and render its chart",
 	"docs/answers.md":       "TestDocumentedWebServiceAsksAFlow",
 
+	"docs/moving.md":           "TestDocumentedMoveOfFilesCanBeLoaded, and TestAdoptMoves... in kube/e2etest",
 	"docs/tutorial-channel.md": "TestTheChannelTutorialCanBeFollowed in kube/e2etest",
 }
 

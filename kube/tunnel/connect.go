@@ -40,19 +40,7 @@ type cluster struct {
 
 // Connect implements command.Connect.
 func Connect(ctx context.Context, c command.Cluster) (*command.Fleet, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = c.Kubeconfig
-	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: c.Context})
-	config, err := loader.ClientConfig()
-	if err != nil {
-		return nil, fmt.Errorf("no cluster can be reached: %w.\nName a kubeconfig with --kubeconfig, or with --address a process on this machine", err)
-	}
-	own, _, err := loader.Namespace()
-	if err != nil {
-		return nil, fmt.Errorf("read the kubeconfig: %w", err)
-	}
-	namespace := cmp.Or(c.Namespace, own)
-	api, err := newCluster(config)
+	api, namespace, err := open(c)
 	if err != nil {
 		return nil, err
 	}
@@ -93,6 +81,23 @@ func Connect(ctx context.Context, c command.Cluster) (*command.Fleet, error) {
 		}
 	}
 	return f, nil
+}
+
+// open reads the kubeconfig, and returns a client and the namespace of the flows.
+func open(c command.Cluster) (*cluster, string, error) {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = c.Kubeconfig
+	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: c.Context})
+	config, err := loader.ClientConfig()
+	if err != nil {
+		return nil, "", fmt.Errorf("no cluster can be reached: %w.\nName a kubeconfig with --kubeconfig, or with --address a process on this machine", err)
+	}
+	own, _, err := loader.Namespace()
+	if err != nil {
+		return nil, "", fmt.Errorf("read the kubeconfig: %w", err)
+	}
+	api, err := newCluster(config)
+	return api, cmp.Or(c.Namespace, own), err
 }
 
 func newCluster(config *rest.Config) (*cluster, error) {

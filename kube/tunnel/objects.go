@@ -16,7 +16,10 @@ func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, n
 	if !strings.Contains(of.APIVersion, "/") {
 		path = "/api/" + of.APIVersion // the core API group
 	}
-	path += "/namespaces/" + url.PathEscape(namespace) + "/" + of.Plural
+	if namespace != "" {
+		path += "/namespaces/" + url.PathEscape(namespace)
+	}
+	path += "/" + of.Plural
 	if name != "" {
 		one := make(map[string]any)
 		err := c.call(ctx, http.MethodGet, path+"/"+url.PathEscape(name), nil, &one)
@@ -29,12 +32,20 @@ func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, n
 		}
 		return []map[string]any{one}, nil
 	}
-	var list struct{ Items []map[string]any }
-	if err := c.call(ctx, http.MethodGet, path, nil, &list); err != nil {
-		return nil, err
+	var all []map[string]any
+	for next := ""; ; { // in pages, since one answer is limited to maxAnswer
+		var list struct {
+			Metadata struct{ Continue string }
+			Items    []map[string]any
+		}
+		if err := c.call(ctx, http.MethodGet, path+"?limit=250&continue="+url.QueryEscape(next), nil, &list); err != nil {
+			return nil, err
+		}
+		for _, o := range list.Items { // fill in apiVersion and kind, which the API server omits from list items
+			o["apiVersion"], o["kind"] = of.APIVersion, of.Kind
+		}
+		if all, next = append(all, list.Items...), list.Metadata.Continue; next == "" {
+			return all, nil
+		}
 	}
-	for _, o := range list.Items { // fill in apiVersion and kind, which the API server omits from list items
-		o["apiVersion"], o["kind"] = of.APIVersion, of.Kind
-	}
-	return list.Items, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/admin/adopt"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
@@ -40,7 +41,10 @@ type Program struct {
 	Stdout, Stderr io.Writer
 	// Connect connects to a cluster. It is nil in programs built without Kubernetes.
 	Connect Connect
-	Local   []Local
+	// ReadCluster and ReadFiles give access to objects that no dispatcher need know, such as flows on other channels.
+	ReadCluster func(Cluster) (_ adopt.Source, namespace string, _ error)
+	ReadFiles   func(paths []string, recursive bool) ([]map[string]any, error)
+	Local       []Local
 }
 
 // Run runs the command in the arguments, and returns the exit status.
@@ -192,7 +196,7 @@ func (a *app) root() *cobra.Command {
 	section(root, "Send and watch", a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.joinsCommand(), a.uiCommand())
 	section(root, "Repair", a.cancelCommand(), a.forgetCommand(), a.captureCommand(), a.deadCommand(), a.migrateCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
 		a.releaseCommand(), a.removedCommand())
-	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.colocateCommand(), a.capacityCommand())
+	section(root, "Plan", a.adoptCommand(), a.shadowCommand(), a.adviseCommand(), a.colocateCommand(), a.capacityCommand())
 	plainUse(root)
 	return root
 }

@@ -11,7 +11,8 @@
 //	actor try                                                a stranger: it makes the requests that POST / tells it to
 //
 // GET /report returns, as JSON, what a collector, client, shop or answering step has seen. GET /work returns a step's load. POST
-// /stop stops a client. If TLS_KEY holds a PEM key and certificate, the actor serves HTTPS.
+// /stop stops a client, and POST /to gives it another URL and token.
+// If TLS_KEY holds a PEM key and certificate, the actor serves HTTPS.
 package main
 
 import (

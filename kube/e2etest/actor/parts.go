@@ -120,7 +120,6 @@ const maxPosting = 64
 
 // client posts events and records which were accepted.
 type client struct {
-	to     []string // target URLs, used round-robin
 	every  time.Duration
 	data   int
 	events int // number of events to post; 0 means unlimited
@@ -130,6 +129,8 @@ type client struct {
 	once sync.Once
 
 	mu       sync.Mutex
+	to       []string // target URLs, used round-robin
+	token    string
 	accepted []string
 	refused  map[string]int // failure counts, keyed by status or error text
 	posting  int
@@ -142,6 +143,10 @@ func newClient() *client {
 }
 
 func (c *client) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/to" {
+		c.redirect(w, r)
+		return
+	}
 	if r.Method == http.MethodPost {
 		c.once.Do(func() { close(c.stop) })
 		return
@@ -149,6 +154,18 @@ func (c *client) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	answer(w, map[string]any{"accepted": c.accepted, "refused": c.refused, "posting": c.posting})
+}
+
+// redirect makes the client post to another URL from now on.
+func (c *client) redirect(w http.ResponseWriter, r *http.Request) {
+	var to struct{ URL, Token string }
+	if err := json.NewDecoder(r.Body).Decode(&to); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.to, c.token = []string{to.URL}, to.Token
 }
 
 func (c *client) run(ctx context.Context) {
@@ -166,15 +183,12 @@ func (c *client) run(ctx context.Context) {
 			return
 		}
 		c.mu.Lock()
-		full := c.posting == maxPosting
-		if !full {
+		if c.posting < maxPosting && len(c.to) > 0 {
 			c.posting++
-		}
-		c.mu.Unlock()
-		if !full {
-			go c.post(ctx, c.to[n%len(c.to)], c.life+"-"+strconv.Itoa(n), data, sum)
+			go c.post(ctx, c.to[n%len(c.to)], c.token, c.life+"-"+strconv.Itoa(n), data, sum)
 			n++
 		}
+		c.mu.Unlock()
 	}
 }
 
@@ -183,7 +197,7 @@ var httpClient = &http.Client{
 	Transport: &http.Transport{MaxIdleConnsPerHost: maxPosting, IdleConnTimeout: 10 * time.Second},
 }
 
-func (c *client) post(ctx context.Context, to, id string, data []byte, sum string) {
+func (c *client) post(ctx context.Context, to, token, id string, data []byte, sum string) {
 	outcome := func() string {
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(data))
 		if err != nil {
@@ -194,6 +208,9 @@ func (c *client) post(ctx context.Context, to, id string, data []byte, sum strin
 			sumHeader: sum, "Content-Type": "application/octet-stream",
 		} {
 			r.Header.Set(name, v)
+		}
+		if token != "" {
+			r.Header.Set("Authorization", "Bearer "+token)
 		}
 		res, err := httpClient.Do(r)
 		if err != nil {

@@ -78,6 +78,21 @@ spec:
       annotations:
         summary: '{{ $labels.namespace }}/{{ $labels.channel }} takes no events: senders have to send again'
         action: '"kubectl -n {{ $labels.namespace }} get sidestepchannels" gives the reason: mostly a full or unreachable backend'
+    - alert: SidestepChannelNotReady
+      # A backend that is away or full has one alert for all its channels.
+      expr: max by (namespace, channel, reason) (sidestep_channel_not_ready{reason!~"BackendUnavailable|BackendFull"}) > 0
+      for: 5m
+      labels: {severity: critical}
+      annotations:
+        summary: '{{ $labels.namespace }}/{{ $labels.channel }} is not ready ({{ $labels.reason }}): its events may be refused or lost'
+        action: '"kubectl sidestep flows -n {{ $labels.namespace }}" says why, and what to do'
+    - alert: SidestepEditRefused
+      expr: max by (namespace, channel) (sidestep_edit_refused) > 0
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: 'an edit of {{ if $labels.channel }}{{ $labels.namespace }}/{{ $labels.channel }}{{ else }}the files or of config-sidestep{{ end }} is not in effect'
+        action: '"kubectl sidestep flows -A" says why: correct or undo the edit'
   - name: sidestep-system
     rules:
     - alert: SidestepQuotaExceeded

@@ -179,6 +179,8 @@ func scrape(t *testing.T, admin string) map[string]*dto.MetricFamily {
 func join(first, second map[string]*dto.MetricFamily) *series {
 	s := &series{now: time.Now(), labels: map[string]map[string]bool{
 		// Declare these metrics by hand. They exist only during failures or waits, so the scrapes lack them.
+		"sidestep_channel_not_ready":         {model.MetricNameLabel: true, "namespace": true, "channel": true, "reason": true},
+		"sidestep_edit_refused":              {model.MetricNameLabel: true, "namespace": true, "channel": true},
 		"sidestep_quota_exceeded":            {model.MetricNameLabel: true, "namespace": true, "quota": true},
 		"sidestep_claim_failures_total":      {model.MetricNameLabel: true, "op": true, "reason": true},
 		"sidestep_subscription_waiting_runs": {model.MetricNameLabel: true, "namespace": true, "channel": true, "subscription": true, "reason": true},

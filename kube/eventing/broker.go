@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 	"knative.dev/eventing/pkg/apis/eventing"
@@ -39,6 +40,9 @@ func (r *Brokers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result,
 	b.Status.InitializeConditions()
 	b.Status.ObservedGeneration = b.Generation
 	err := errors.Join(r.deadLetterSink(ctx, b), r.channel(ctx, b))
+	if !apierrors.IsConflict(err) && !errors.Is(err, errBehind) { // a stale cache is no refusal
+		err = errors.Join(err, r.noteRefusal(ctx, stored, &b.Status.Status, (&sequence.Broker{Name: b.Name}).ChannelName()))
+	}
 	return r.outcome(ctx, b, errors.Join(err, r.save(ctx, stored, b)))
 }
 

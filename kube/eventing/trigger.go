@@ -58,6 +58,9 @@ func (r *Triggers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result
 	w.Status.InitializeConditions()
 	w.Status.ObservedGeneration = w.Generation
 	err = w.reconcile(ctx, b)
+	if !apierrors.IsConflict(err) && !errors.Is(err, errBehind) { // a stale cache is no refusal
+		err = errors.Join(err, r.noteRefusal(ctx, stored, &w.Status.Status, (&sequence.Trigger{Name: w.Name}).ChannelName()))
+	}
 	return r.outcome(ctx, w.Trigger, errors.Join(err, r.save(ctx, stored, w.Trigger)))
 }
 

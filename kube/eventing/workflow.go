@@ -45,6 +45,7 @@ func (r *workflows) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resul
 	if err = w.reconcile(ctx); apierrors.IsConflict(err) || errors.Is(err, errBehind) {
 		return outcome(ctx, err) // do not save the status, which would show a spurious failure
 	}
+	err = errors.Join(err, r.noteRefusal(ctx, stored, &w.Status.Status, w.Name))
 	return r.outcome(ctx, stored, errors.Join(err, r.save(ctx, stored, w.SidestepWorkflow)))
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
@@ -72,9 +73,10 @@ type Watcher struct {
 	Leads  func(service string) bool
 	Logger *slog.Logger
 
-	synced   atomic.Bool
-	features atomic.Pointer[feature.Flags]
-	channels atomic.Pointer[map[string]*v1alpha1.SidestepChannel]
+	synced     atomic.Bool
+	features   atomic.Pointer[feature.Flags]
+	channels   atomic.Pointer[map[string]*v1alpha1.SidestepChannel]
+	conditions atomic.Pointer[telemetry.Conditions]
 
 	mu       sync.Mutex // guards the fields below
 	known    map[string]*v1alpha1.SidestepChannel
@@ -268,9 +270,11 @@ func (w *Watcher) apply() error {
 	o.Admits = func(c *v1alpha1.SidestepChannel, from string) bool { return admits(flags, rules, c, from) }
 	o.Filter, w.filters = keepFilters(w.filters, w.ReplyKeys)
 	o.MayWait, o.logger = w.mayWait, w.Logger
+	all := slices.Collect(maps.Values(known)) // w.place removes the channels whose backend is not open
 	problems := w.place(known)
 	table, entries, more := Table(slices.Collect(maps.Values(known)), o)
 	w.endEdits()
+	w.noteConditions(all, table)
 	w.report(append(problems, more...))
 	epoch, err := w.Applier.Apply(table)
 	if err != nil {

@@ -431,3 +431,36 @@ tests:
       exp_annotations:
         action: 'the page shows the gap and its reason: see docs/history-database.md'
         summary: 'runs are missing from history'
+- name: a channel is not ready, and edits are refused
+  interval: 1m
+  input_series:
+  - series: sidestep_channel_not_ready{pod="a",namespace="shop",channel="c",reason="AddressTaken"}
+    values: 1x10
+  - series: sidestep_channel_not_ready{pod="a",namespace="shop",channel="d",reason="BackendUnavailable"}
+    values: 1x10
+  - series: sidestep_edit_refused{pod="a"}
+    values: 1x10
+  - series: sidestep_edit_refused{pod="a",namespace="shop",channel="c"}
+    values: 1x10
+  alert_rule_test:
+  - eval_time: 4m
+    alertname: SidestepChannelNotReady
+    exp_alerts: []
+  - eval_time: 5m
+    alertname: SidestepChannelNotReady
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, channel: c, reason: AddressTaken}
+      exp_annotations:
+        action: '"kubectl sidestep flows -n shop" says why, and what to do'
+        summary: 'shop/c is not ready (AddressTaken): its events may be refused or lost'
+  - eval_time: 5m
+    alertname: SidestepEditRefused
+    exp_alerts:
+    - exp_labels: {severity: warning}
+      exp_annotations:
+        action: '"kubectl sidestep flows -A" says why: correct or undo the edit'
+        summary: 'an edit of the files or of config-sidestep is not in effect'
+    - exp_labels: {severity: warning, namespace: shop, channel: c}
+      exp_annotations:
+        action: '"kubectl sidestep flows -A" says why: correct or undo the edit'
+        summary: 'an edit of shop/c is not in effect'

@@ -112,6 +112,10 @@ type Step struct {
 	Circle string `json:"circle,omitempty"`
 	// Full is the reason why the channel cannot store new events: a full disk or an exceeded quota.
 	Full string `json:"full,omitempty"`
+	// NotReady says why the step's channel cannot work, and what to do. It is set only on a cluster.
+	NotReady string `json:"notReady,omitempty"`
+	// EditRefused says why the newest edit of the flow, the files or the settings is not in effect. It may have several lines.
+	EditRefused string `json:"editRefused,omitempty"`
 	// Problem is why nothing can be received just now, or why Lag is not known.
 	Problem string `json:"problem,omitempty"`
 }

@@ -121,9 +121,12 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 		if flow := flowName(&step.Step); flow != last {
 			last = flow
 			s.Printf("%s\n", s.Bold(terminal.Text(f.short(flow)))+s.Dim(strings.TrimRight("  "+strings.TrimPrefix(step.Kind+backendOf(all[i:]), ", "), " ")))
+			a.printAddressAndReadiness(all[i:])
 		}
 		if step.Subscription == "" {
-			s.Printf("  %s\n", s.Dim("no step: its events are done at once"))
+			if step.NotReady == "" {
+				s.Printf("  %s\n", s.Dim("no step: its events are done at once"))
+			}
 			continue
 		}
 		if onlyHandsOut(&step.Step) && step.Problem == shared {
@@ -151,6 +154,13 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 	told := make(map[string]bool)
 	for i := range all {
+		if why := all[i].EditRefused; why != "" && !told[why] {
+			told[why] = true
+			s.Printf("\n%s\n", s.Red("An edit is not in effect:"))
+			for line := range strings.SplitSeq(why, "\n") {
+				s.Printf("  %s\n", terminal.Text(line))
+			}
+		}
 		if unused := all[i].StandIn; unused != "" && !told[unused] {
 			told[unused] = true
 			s.Printf("\n%s\n", s.Yellow(fit(terminal.Text(f.short(flowName(&all[i].Step))+": "+unused), s.Width)))
@@ -170,6 +180,26 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 	if shared != "" {
 		s.Printf("\n%s\n", s.Red(terminal.Text("problem of all steps: "+shared)))
+	}
+}
+
+// printAddressAndReadiness prints the address of the flow that steps[0] belongs to, and why the flow is not ready. It gives only the first
+// reason, because a flow's channels mostly fail together. Neither line is cut, so that both can be copied.
+func (a *app) printAddressAndReadiness(steps []flowStep) {
+	var address, notReady string
+	for i := 0; i < len(steps) && flowName(&steps[i].Step) == flowName(&steps[0].Step); i++ {
+		step := &steps[i]
+		if !step.Removed && !sequence.IsInner(step.Channel) {
+			address = cmp.Or(address, step.URL)
+		}
+		notReady = cmp.Or(notReady, step.NotReady)
+	}
+	s := a.screen
+	if address != "" {
+		s.Printf("  %s\n", s.Dim("at "+terminal.Text(address)))
+	}
+	if notReady != "" {
+		s.Printf("  %s\n", s.Red("not ready: "+terminal.Text(notReady)))
 	}
 }
 

@@ -66,6 +66,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 			all[i].Oldest = earlier(all[i].Oldest, s.Oldest)
 			all[i].Problem = cmp.Or(all[i].Problem, s.Problem)
 			all[i].StandIn = cmp.Or(all[i].StandIn, s.StandIn)
+			all[i].NotReady, all[i].EditRefused = cmp.Or(all[i].NotReady, s.NotReady), cmp.Or(all[i].EditRefused, s.EditRefused)
 			all[i].Full = cmp.Or(all[i].Full, s.Full)
 			all[i].Circle = cmp.Or(all[i].Circle, s.Circle)
 			all[i].RoundTrip = max(all[i].RoundTrip, s.RoundTrip)

@@ -150,6 +150,8 @@ type Life struct {
 	Handlers map[string]http.Handler
 	// StepName, if set, returns the display name of the step at an address, or "" if the step has no name.
 	StepName func(address string) string
+	// Conditions, if set, returns the channels that are not ready and the refused edits, for the list of steps and the metrics.
+	Conditions func() telemetry.Conditions
 	// Describe, if set, completes a listed step with the cluster's information about the step's address.
 	Describe func(step *adminapi.Step, address string)
 	// Front, if set, is middleware that wraps the admin server's handler.

@@ -90,6 +90,7 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 	if !c.NamesOnly {
 		steps = withoutLostBranches(steps)
 	}
+	steps = o.withConditions(&c, steps)
 	slices.SortFunc(steps, inOrder)
 	return steps, err
 }

@@ -54,6 +54,9 @@ func (r *Replica) Serve(ctx context.Context, life Life) error {
 	r.Registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "sidestep_admin_requests_refused_total", Help: "Requests to the admin API that got 503, as too many others were being answered.",
 	}, func() float64 { return float64(limiter.Refused()) }))
+	if life.Conditions != nil {
+		r.Registry.MustRegister(telemetry.ConditionMetrics(life.Conditions))
+	}
 	admin := s.server(panics.Handler(r.Logger, notForWorkflows(limiter.Wrap(r.adminHandler(&life)))))
 	admin.WriteTimeout = adminapi.AnswerTimeout // streaming routes extend this deadline
 	admin.BaseContext = func(net.Listener) context.Context { return work }

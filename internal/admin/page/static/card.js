@@ -29,6 +29,8 @@ export function card(flow, how) {
   const { backend, movesTo } = flow.steps.find(s => s.movesTo) ?? flow.steps[0]
   const whole = how.full || how.opened
   const workflow = flow.steps.find(s => s.workflow)?.subscription
+  const notReady = flow.steps.find(s => s.notReady)?.notReady
+  const refused = flow.steps.find(s => s.editRefused)?.editRefused
   return h("section", { class: `flow level${flow.level}${whole ? "" : " line"}`, "data-key": key, "aria-label": `${flow.kind} ${flow.name}` },
     h("header", null,
       h("h2", null, how.full ? name : h("button", { type: "button", "data-do": "open", "data-flow": key, "aria-expanded": String(how.opened) }, name)),
@@ -39,6 +41,8 @@ export function card(flow, how) {
         lag > 0 && h("span", null, count(lag, "waits", "wait")),
         busiest.rate > 0 && bars(busiest.recent, 84, 20),
         (busiest.rate > 0 || !lag) && h("span", null, busiest.rate ? rateOf(busiest) : "quiet"))),
+    notReady && h("p", { class: "condition", "data-key": "not ready" }, h("strong", null, "Not ready: "), notReady),
+    refused && h("p", { class: "condition", "data-key": "refused" }, h("strong", null, "An edit is not in effect: "), refused),
     whole && how.posting && postTo(flow, how.cluster),
     whole && draw(flow, how.width, how.chosen),
     whole && chosen && details(flow, chosen, how.more),

@@ -50,7 +50,7 @@ export function join(steps, activity, attempts) {
   const all = [...flows.values()]
   for (const flow of all) {
     const states = flow.steps.map(state)
-    flow.level = /** @type {Level} */ (Math.max(...states.map(s => s.level)))
+    flow.level = /** @type {Level} */ (Math.max(flow.steps.some(s => s.editRefused) ? 1 : 0, ...states.map(s => s.level)))
     flow.notes = flow.steps.flatMap((s, i) => (states[i].note ? [`${s.name}: ${states[i].note}`] : []))
   }
   return all.sort((a, b) => b.level - a.level || compare(a.name, b.name) || compare(a.kind, b.kind))
@@ -95,6 +95,7 @@ export const openWaits = s => (s.unanswered ? `${count(s.unanswered, "waits", "w
 export function state(s) {
   const behind = s.oldest && since(s.oldest) > late
   if (s.problem) return { level: 2, note: "cannot receive" }
+  if (s.notReady) return { level: 2, note: "not ready" }
   if (s.paused) return { level: 1, note: s.lag ? `paused, ${count(s.lag, "waits", "wait")}` : "paused" }
   if (s.circle) return { level: 2, note: "in a circle" }
   if (s.calls && s.failed / s.calls >= 0.05) return { level: 2, note: `${percent(s.failed, s.calls)} failed` }

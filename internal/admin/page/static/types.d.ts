@@ -34,6 +34,8 @@ interface Step {
   circle?: string
   servers?: { target?: string, byUrl?: string, warning?: string, pods?: { name: string, calls: number, rate: number, leftOut?: string }[] }[]
   standIn?: string
+  notReady?: string
+  editRefused?: string
   problem?: string
 }
 

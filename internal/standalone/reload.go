@@ -72,7 +72,7 @@ func (p *process) parseSnapshots(ctx context.Context) {
 		case <-ctx.Done():
 		case files := <-p.unparsed:
 			if err := p.parseEdit(files); err != nil {
-				p.broken.Store(true)
+				p.refusal.invalid.Store(&err)
 				sendNewest(p.invalid, err)
 			}
 		}
@@ -93,7 +93,7 @@ func (p *process) parseEdit(files *manifest.Snapshot) error {
 	}
 	p.filled = withContent(files)
 	p.noteVersions(set)
-	p.broken.Store(false)
+	p.refusal.invalid.Store(nil)
 	sendNewest(p.edited, set)
 	return nil
 }
@@ -153,6 +153,7 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 	if flowsErr == nil {
 		flowsErr = p.announce()
 	}
+	p.refusal.applied(errors.Join(storageErr, flowsErr))
 	if flowsErr != nil {
 		return p.notApplied("the changed flows were not applied; going on with the former flows", errors.Join(storageErr, flowsErr))
 	}
@@ -160,7 +161,7 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 		return p.notApplied("the flows were applied, but the new storage was not applied; going on with the former storage", storageErr)
 	}
 	text := "applied the changed files"
-	if p.broken.Load() {
+	if p.refusal.invalid.Load() != nil {
 		text = "applied an earlier edit; the newest files are still refused"
 	}
 	p.Logger.Info(text, "content", set.String())

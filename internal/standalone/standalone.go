@@ -63,7 +63,7 @@ type process struct {
 	watchErr   error    // why the files cannot be watched
 
 	pending  *manifest.Set // the last valid files, until all of them are applied
-	broken   atomic.Bool   // the newest files are invalid
+	refusal  refusal       // why the newest files are not in effect
 	unparsed chan *manifest.Snapshot
 	edited   chan *manifest.Set // the newest valid files, queued for p.follow
 	invalid  chan error         // the newest parse error, queued for p.follow
@@ -388,13 +388,14 @@ func (p *process) life() replica.Life {
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },
 		},
 		// Addresses are printed only once the servers run, because a client may use them at once.
-		Begun:    p.begun,
-		Ready:    p.replica.Dispatcher.Err,
-		Handlers: p.handlers(),
-		StepName: p.stepName,
-		Front:    p.page.Wrap,
-		Pause:    p.reconciler.pause,
-		Released: p.reconciler.drainAbandoned,
+		Begun:      p.begun,
+		Ready:      p.replica.Dispatcher.Err,
+		Handlers:   p.handlers(),
+		StepName:   p.stepName,
+		Front:      p.page.Wrap,
+		Pause:      p.reconciler.pause,
+		Released:   p.reconciler.drainAbandoned,
+		Conditions: p.refusal.conditions,
 	}
 	if !p.Guest {
 		life.Run = append(life.Run, trim)

@@ -1,7 +1,7 @@
 // Command controller reconciles SidestepChannels: it creates and deletes their logs, consumer groups and Services, and writes
 // their status.
 //
-// This package only does the wiring. The logic is in kube/reconcile.
+// This package only does the wiring. The logic is in kube/reconcile and kube/internal/installation.
 package main
 
 import (

@@ -109,7 +109,7 @@ func scalers(t *testing.T) []query {
 // Every metric and label in a query must exist, and every panel must have data.
 func TestQueriesFitWhatADispatcherTells(t *testing.T) {
 	s := observe(t)
-	// Declare this metric by hand, because the controller exports it, not the dispatcher. It is tested in kube/reconcile.
+	// Declare this metric by hand, because the controller exports it, not the dispatcher. It is tested in kube/internal/installation.
 	s.labels["sidestep_unowned_records"] = map[string]bool{"__name__": true, "namespace": true, "channel": true}
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute, EnableAtModifier: true, Parser: parser.NewParser(parser.Options{})})
 	defer engine.Close()

@@ -10,20 +10,6 @@ import (
 // downPoll is how often a channel is reconciled while its backend is down, in case the recovery notification is missed.
 const downPoll = 30 * time.Second
 
-// downBackends returns the error of each unavailable backend, keyed by ID. The caller must hold s.mu.
-func (s *System) downBackends() map[string]error {
-	var all map[string]error
-	for id := range s.state.Backends {
-		if err := s.pool.Away(id); err != nil {
-			if all == nil {
-				all = make(map[string]error)
-			}
-			all[id] = err
-		}
-	}
-	return all
-}
-
 // backendIsDown reports whether the channel's backend is unavailable, and if so records that in the status. The caller then skips
 // all backend calls, each of which would time out. System requeues all channels when the backend recovers.
 func (w *work) backendIsDown() bool {

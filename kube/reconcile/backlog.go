@@ -2,14 +2,12 @@ package reconcile
 
 import (
 	"context"
-	"fmt"
-	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -29,7 +27,7 @@ func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	if err != nil || left > 0 || all.Retained.Records == 0 || w.c.Spec.Retain == "" {
 		return left, err
 	}
-	if lost, err := w.isLost(ctx, w.c.Name, sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))); err != nil || !lost {
+	if lost, err := w.isLost(ctx, w.c.Name, sequence.PartOf(w.c.Name, channellog.NameOf(&p.Subscriber))); err != nil || !lost {
 		return 0, err
 	}
 	return remover.Retained(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
@@ -42,14 +40,14 @@ func (w *work) unsettledOf(ctx context.Context, groups map[*v1alpha1.SidestepCha
 	for c, of := range groups {
 		ids := []string{w.settings.State.Homes.Of(c.Namespace)}
 		if p := c.Status.Place; p != nil {
-			ids = placeOf(p, false).All()
+			ids = channellog.PlaceOf(p, false).All()
 		}
 		for _, id := range ids {
 			on[id] = append(on[id], of...)
 		}
 	}
 	for id, there := range on {
-		left, err := backlogOn(ctx, w.admin, id, there)
+		left, err := channellog.BacklogOn(ctx, w.admin, id, there)
 		if err != nil {
 			return all, err
 		}
@@ -68,39 +66,4 @@ func (w *work) expires() {
 		return
 	}
 	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionEventsKept)
-}
-
-// oldestOn returns when a channel's oldest record on the given backend was stored. Dead letters count too.
-func (s *System) oldestOn(ctx context.Context, c *v1alpha1.SidestepChannel, id string) (time.Time, error) {
-	left, err := backlogOn(ctx, s.pool.Swap, id, groupsOf(c))
-	return left.Oldest(), err
-}
-
-// groupsOf returns all groups of a channel's log.
-func groupsOf(c *v1alpha1.SidestepChannel) []channel.Group {
-	groups := make([]channel.Group, 0, len(c.Status.Positions))
-	for i := range c.Status.Positions {
-		groups = append(groups, partitionsOf(c, c.Status.Positions[i].GroupName())...)
-	}
-	return groups
-}
-
-// backlogOn returns the backlog of groups on one backend.
-func backlogOn(ctx context.Context, all *swapbackend.Backend, id string, groups []channel.Group) (channel.Backlog, error) {
-	m, err := memberOf(all, id)
-	if err != nil {
-		return channel.Backlog{}, err
-	}
-	left, err := channel.BacklogOf(ctx, m, groups...)
-	if isNotFound(err) {
-		return channel.Backlog{}, nil // the groups do not exist yet, or were deleted
-	}
-	return left, err
-}
-
-func memberOf(all *swapbackend.Backend, id string) (backend.Backend, error) {
-	if m := all.Member(id); m != nil {
-		return m, nil
-	}
-	return nil, fmt.Errorf("backend %s, which has logs, is not open: %w", id, backend.ErrUnavailable)
 }

@@ -12,6 +12,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -23,7 +24,7 @@ const branchPoll = 15 * time.Second
 func (w *work) branch(ctx context.Context) {
 	manage := w.c.Conditions()
 	name, kind := sequence.OwnerOf(w.c.Name)
-	if kind != sequence.ParallelKind || !sequence.IsInner(w.c.Name) || len(w.c.Spec.Subscribers) > 0 || isHeld(w.c) {
+	if kind != sequence.ParallelKind || !sequence.IsInner(w.c.Name) || len(w.c.Spec.Subscribers) > 0 || channellog.IsHeld(w.c) {
 		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // cannot fail, as Ready does not depend on it
 		return
 	}

@@ -12,13 +12,14 @@ import (
 	"knative.dev/pkg/kmeta"
 
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // The names of a channel's finalizer and annotation.
 const (
 	// Finalizer blocks the deletion of a channel until its log has been deleted.
-	Finalizer = "messaging.sidestep.dev/log"
+	Finalizer = channellog.Finalizer
 	// subscribable is the annotation that tells Knative which version of the channel contract a channel implements.
 	subscribable = "messaging.knative.dev/subscribable"
 )

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -12,7 +11,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
-	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 )
 
 func named(name string) *v1alpha1.SidestepChannel {
@@ -73,38 +72,16 @@ func TestAddressesFollowTheFeatures(t *testing.T) {
 	}
 }
 
-func TestAFindingNamesTheDispatcherThatIsMissing(t *testing.T) {
-	knows := func(gen int64) *dispatcherstatus.Answer {
-		return &dispatcherstatus.Answer{Epoch: 5, Observed: 5, Channels: map[string]dispatcherstatus.Channel{
-			"n/c": {UID: "u", Changed: 5, Subscriptions: map[string]dispatcherstatus.Subscription{"a": {Generation: gen}}},
-		}}
-	}
-	w := want{uid: "u", subscriptions: map[types.UID]int64{"a": 2}, without: []types.UID{"b"}}
-
-	f := w.compare("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(2)}})
-	if f.replicas != 2 || f.unknown != "" || len(f.missing) != 0 || len(f.lingering) != 0 {
-		t.Errorf("all is there, and it says %+v", f)
-	}
-	f = w.compare("n/c", []reply{{replica: "d-1", answer: knows(2)}, {replica: "d-2", answer: knows(1)}})
-	if f.unknown != "" || !strings.Contains(f.missing["a"], "dispatcher d-2 does not know the subscription") {
-		t.Errorf("got %+v", f)
-	}
-	f = w.compare("n/c", []reply{{replica: "d-1", err: errors.New("refused")}, {replica: "d-2", answer: knows(2)}})
-	if !strings.Contains(f.unknown, "d-1 does not answer") || f.missing["a"] == "" || !f.lingering["b"] || f.present == "" {
-		t.Errorf("got %+v", f)
-	}
-}
-
 func TestASubscriptionThatWasReadyStaysSoUntilItChanges(t *testing.T) {
 	c, spec := named("c"), sub("a", 2)
 	active := at(v1alpha1.Active, spec, -1)
 	status := func(generation int64, ready corev1.ConditionStatus) eventingduckv1.SubscriberStatus {
 		return eventingduckv1.SubscriberStatus{UID: "a", ObservedGeneration: generation, Ready: ready}
 	}
-	heard := func(why string) *finding {
-		f := &finding{replicas: 1, missing: map[types.UID]string{}}
+	heard := func(why string) *dispatcherpoll.Finding {
+		f := &dispatcherpoll.Finding{Replicas: 1, Missing: map[types.UID]string{}}
 		if why != "" {
-			f.missing["a"] = why
+			f.Missing["a"] = why
 		}
 		return f
 	}
@@ -113,7 +90,7 @@ func TestASubscriptionThatWasReadyStaysSoUntilItChanges(t *testing.T) {
 		name string
 		p    *v1alpha1.Position
 		was  eventingduckv1.SubscriberStatus
-		f    *finding
+		f    *dispatcherpoll.Finding
 		want corev1.ConditionStatus
 	}{
 		{"its group is not made", &pending, eventingduckv1.SubscriberStatus{}, heard(""), corev1.ConditionUnknown},
@@ -122,7 +99,7 @@ func TestASubscriptionThatWasReadyStaysSoUntilItChanges(t *testing.T) {
 		{"all know it", &active, eventingduckv1.SubscriberStatus{}, heard(""), corev1.ConditionTrue},
 		{"it was ready", &active, status(2, corev1.ConditionTrue), nil, corev1.ConditionTrue},
 		{"it was ready as it was before", &active, status(1, corev1.ConditionTrue), nil, corev1.ConditionUnknown},
-		{"there is nobody to deliver", &active, eventingduckv1.SubscriberStatus{}, &finding{}, corev1.ConditionUnknown},
+		{"there is nobody to deliver", &active, eventingduckv1.SubscriberStatus{}, &dispatcherpoll.Finding{}, corev1.ConditionUnknown},
 	}
 	for _, tt := range tests {
 		got := subscriberStatus(c, &spec, tt.p, tt.was, tt.f)

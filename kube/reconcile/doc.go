@@ -1,18 +1,15 @@
 // Package reconcile is the controller for SidestepChannels. It applies each channel's spec and reports the actual state in its
-// status. It also applies config-sidestep, rotates shared keys, scales the dispatchers, and handles rollback and uninstallation.
+// status. Its Settings come from kube/internal/installation, the controller of Sidestep's own installation.
 //
 //	SidestepChannel --> Reconcile
 //	                      |-- positions (pure): decides which consumer groups should exist
 //	                      |-- backend.Admin: EnsureLog, EnsureGroup, DeleteGroup
 //	                      |-- service, addresses (pure): build the channel's Service and URLs
 //	                      |-- sink: resolves the dead letter sink
-//	                      |-- Dispatchers: asks whether every dispatcher knows the channel
+//	                      |-- dispatcherpoll: asks whether every dispatcher knows the channel
 //	                      |-- move: advances the log's migration to another backend
 //	                      |-- formats, template: read delivery.format; warn if the channel differs from its channelTemplate
 //	                      '-- status: written only by this controller
-//
-//	config-sidestep --> System --> sidestep-state: the configuration in effect for all processes,
-//	                               and the list of consumer groups, for flows restored from a backup (restore.go)
 //
 // # Order of operations
 //
@@ -26,7 +23,7 @@
 //
 // # Goroutines
 //
-// The manager runs its workers, Dispatchers.Start, and System.Start, which includes the payload sweeper.
+// The manager runs its workers and Dispatchers.Start.
 //
 // # Decisions
 //
@@ -39,8 +36,4 @@
 //   - Each phase of a backend migration rereads the channel from the API server, because a stale copy could recreate a deleted log.
 //   - The controller deletes unused payloads, because it knows all groups, including those of removed subscriptions. While a log has one
 //     group, dispatchers may also delete a payload right after delivery. They must all stop that before a second group is created.
-//   - Calling a step before its event is stored stays off until every dispatcher supports it. An older one would call the step again.
-//   - Dispatchers do not restart themselves to apply a setting, because an operator may want to choose the time.
-//   - A rollback moves waiting events to temporary channels named waiting-<hash>. Dispatchers keep running meanwhile, so it repeats until
-//     it finds no more events. This release deletes those channels once they are empty and an hour old; an older release leaves them.
 package reconcile

@@ -3,16 +3,14 @@ package reconcile
 import (
 	"context"
 
-	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 )
 
 // notifyDropped is called when a deleted channel's events are dropped. It ends the waits for their answers, both by senders and at callback
 // URLs. A failure does not block the deletion, because deleting may be the only way to free a full payload store.
 func (w *work) notifyDropped(ctx context.Context) {
-	if w.settings.dropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
+	if w.settings.DropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
 		return // nobody to notify: the events were moved and not dropped, or nobody waits for them
 	}
 	for i := range w.c.Status.Positions {
@@ -30,29 +28,10 @@ func (w *work) notifyDroppedAt(ctx context.Context, p *v1alpha1.Position) error 
 	if left, err := w.left(ctx, p); err != nil || left == 0 {
 		return err
 	}
-	notice, err := w.settings.dropNotice(ctx)
+	notice, err := w.settings.DropNotice(ctx)
 	if err != nil {
 		return err
 	}
 	notice.Backend = w.admin
-	return notice.Tell(ctx, w.group(w.c, p), nameOf(&p.Subscriber))
-}
-
-// dropNotice returns a DropNotice, which tells senders that wait for an answer that their events were dropped. Set its Backend before use.
-// It does nothing if the payload stores are not open yet.
-func (s *System) dropNotice(ctx context.Context) (n channel.DropNotice, _ error) {
-	room := s.room.Load()
-	if room == nil {
-		return n, nil
-	}
-	keys, err := s.signingKeys(ctx)
-	if err != nil {
-		return n, err
-	}
-	n.Signer = new(flow.Signer)
-	if err := signing.Use(keys, s.Keys, n.Signer); err != nil {
-		return n, err
-	}
-	n.Claims, err = channel.NewClaims(channel.ClaimsConfig{Room: room})
-	return n, err
+	return notice.Tell(ctx, w.group(w.c, p), channellog.NameOf(&p.Subscriber))
 }

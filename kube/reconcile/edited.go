@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -42,7 +43,7 @@ var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: 
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {
-		part := sequence.PartOf(w.c.Name, nameOf(&was[i].Subscriber))
+		part := sequence.PartOf(w.c.Name, channellog.NameOf(&was[i].Subscriber))
 		if part.Flow == "" || part.Parallel || next[i].Subscriber.Generation == was[i].Subscriber.Generation {
 			continue
 		}

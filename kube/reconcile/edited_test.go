@@ -57,7 +57,7 @@ func TestDispatchersAreAskedForAnEditThatIsHeld(t *testing.T) {
 	c := named("s-kn-sequence-0")
 	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{sub("a", 2)}
 	c.Status.Positions = []v1alpha1.Position{at(v1alpha1.Active, sub("a", 1), -1)}
-	if got := (&work{c: c}).want().subscriptions["a"]; got != 2 {
+	if got := (&work{c: c}).want().Subscriptions["a"]; got != 2 {
 		t.Errorf("they are asked for generation %d, want 2", got)
 	}
 }

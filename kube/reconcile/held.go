@@ -22,6 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/installation"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
@@ -33,9 +35,7 @@ import (
 //	                                                                       --deleted or expired--> events are dropped
 
 // moveTime bounds how long one reconciliation moves events.
-const moveTime = adminTimeout / 2
-
-func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
+const moveTime = channellog.AdminTimeout / 2
 
 // holdTime returns how long we keep a removed subscription's undelivered events, so that an operator can decide about them. It equals the
 // retention of dead letters. Zero means dropping them at once, for example because the namespace is over its quota.
@@ -44,7 +44,7 @@ func (w *work) holdTime() time.Duration {
 	if w.c.Spec.KeepDeadLetters == "" {
 		own = cmp.Or(w.settings.State.Config.DeadLetters.Keep, channel.DefaultKeepDeadLetters)
 	}
-	if w.c.Spec.Broker != nil || isHeld(w.c) && !w.c.DeletionTimestamp.IsZero() || w.settings.Spent[w.c.Namespace].log {
+	if w.c.Spec.Broker != nil || channellog.IsHeld(w.c) && !w.c.DeletionTimestamp.IsZero() || w.settings.Spent[w.c.Namespace].Log {
 		return 0
 	}
 	return max(0, own)
@@ -67,11 +67,11 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 		if err = w.Client.Create(ctx, to); err == nil {
 			w.Events.Eventf(to, nil, warning, "EventsWait", "Reconcile",
 				"%d events could not be delivered to subscription %s, which was removed from channel %s: they wait for %v, and \"kubectl sidestep removed\" delivers or drops them",
-				events, nameOf(&p.Subscriber), w.log(), w.holdTime())
+				events, channellog.NameOf(&p.Subscriber), w.log(), w.holdTime())
 		}
 	}
 	if client.IgnoreAlreadyExists(err) != nil {
-		return false, fmt.Errorf("make a channel for the events that subscription %s has left: %w", nameOf(&p.Subscriber), err)
+		return false, fmt.Errorf("make a channel for the events that subscription %s has left: %w", channellog.NameOf(&p.Subscriber), err)
 	}
 	w.soon(drainPoll)
 	if len(to.Status.Positions) != 1 || to.Status.Positions[0].State != v1alpha1.Active || !to.DeletionTimestamp.IsZero() {
@@ -142,7 +142,7 @@ func (w *work) group(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) records.
 
 // moveEvents moves events to another channel for up to moveTime, and reports whether the move is complete.
 func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
-	if err := w.admin.Set(m.To.Log, placeOf(to.Status.Place, m.To.Ordered)); err != nil {
+	if err := w.admin.Set(m.To.Log, channellog.PlaceOf(to.Status.Place, m.To.Ordered)); err != nil {
 		return false, err
 	}
 	limited, cancel := context.WithTimeout(ctx, moveTime)
@@ -172,7 +172,7 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 		adminapi.PausedAnnotation: "true",
 	}
 	if !oldest.IsZero() {
-		c.Annotations[oldestAnnotation] = oldest.UTC().Format(time.RFC3339Nano)
+		c.Annotations[channellog.OldestAnnotation] = oldest.UTC().Format(time.RFC3339Nano)
 	}
 	c.Spec = *w.c.Spec.DeepCopy()
 	c.Spec.Broker, c.Spec.Trigger, c.Spec.Partitions, c.Spec.MaxBacklog = nil, nil, 0, 0
@@ -195,16 +195,12 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 // unusableHost replaces an invalid subscriber's address in heldChannel. The name never resolves (RFC 2606).
 const unusableHost = "unusable-subscriber.invalid"
 
-// oldestAnnotation is set on a channel that takes over a removed subscription's events. It says when the oldest of them was originally
-// stored. The moved copies look newer than they are, so without it the payload sweeper would delete their payloads.
-const oldestAnnotation = "sidestep.dev/oldest"
-
 // cleanUpHeld deletes w.c if it is a temporary channel that is no longer needed. Such a channel keeps the events left over from a rollback
 // or from a removed subscription, and normally stays until it is empty. If the removed subscription reappears, it gets its events back. If
 // they expire first, or the namespace exceeds its quota, they are dropped.
 func (w *work) cleanUpHeld(ctx context.Context) error {
 	ps := w.c.Status.Positions
-	if !isHeld(w.c) && w.c.Labels[returnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {
+	if !channellog.IsHeld(w.c) && w.c.Labels[watch.ReturnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {
 		return nil
 	}
 	left, err := w.left(ctx, &ps[0])
@@ -217,7 +213,7 @@ func (w *work) cleanUpHeld(ctx context.Context) error {
 		if stays, err := w.staysEmpty(ctx); err != nil || stays {
 			return err
 		}
-	case !isHeld(w.c):
+	case !channellog.IsHeld(w.c):
 		return nil
 	case (err != nil || w.now.Before(until)) && w.holdTime() > 0:
 		if done, err := w.moveBack(ctx, &ps[0]); err != nil || !done {
@@ -229,9 +225,9 @@ func (w *work) cleanUpHeld(ctx context.Context) error {
 
 // staysEmpty reports whether an empty temporary channel must not be deleted yet, because it may still receive events.
 func (w *work) staysEmpty(ctx context.Context) (bool, error) {
-	young := w.now.Sub(w.c.CreationTimestamp.Time) < returnedStays
+	young := w.now.Sub(w.c.CreationTimestamp.Time) < installation.ReturnedStays
 	switch {
-	case !isHeld(w.c) || remover.FlowOf(origin(w.c)) == (remover.Flow{}):
+	case !channellog.IsHeld(w.c) || remover.FlowOf(origin(w.c)) == (remover.Flow{}):
 		return young, nil
 	case young:
 		back, err := w.moveBack(ctx, &w.c.Status.Positions[0])
@@ -245,11 +241,11 @@ func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	to := new(v1alpha1.SidestepChannel)
 	err = w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: w.c.Annotations[adminapi.RemovedAnnotation]}, to)
-	if err != nil || !to.DeletionTimestamp.IsZero() || to.Status.Place == nil || isHeld(to) {
+	if err != nil || !to.DeletionTimestamp.IsZero() || to.Status.Place == nil || channellog.IsHeld(to) {
 		return false, client.IgnoreNotFound(err)
 	}
 	at := slices.IndexFunc(to.Status.Positions, func(is v1alpha1.Position) bool {
-		return is.State == v1alpha1.Active && nameOf(&is.Subscriber) == nameOf(&p.Subscriber)
+		return is.State == v1alpha1.Active && channellog.NameOf(&is.Subscriber) == channellog.NameOf(&p.Subscriber)
 	})
 	if at < 0 {
 		return false, nil
@@ -267,7 +263,7 @@ func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, e
 
 // noteHeld records in the status how many of a removed subscription's events wait in this channel, and until when.
 func (w *work) noteHeld() {
-	if !isHeld(w.c) || w.c.Status.Lag == nil {
+	if !channellog.IsHeld(w.c) || w.c.Status.Lag == nil {
 		return
 	}
 	what := "are being delivered"

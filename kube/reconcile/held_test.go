@@ -20,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 )
 
 // round reconciles all channels a few times.
@@ -35,7 +36,7 @@ func (r *removal) round() (all []v1alpha1.SidestepChannel) {
 			// Ignore errors from the parts of a channel that this fixture does not set up.
 			_, _ = r.Reconcile(r.t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(&list.Items[i])})
 		}
-		r.Dispatchers.round(r.t.Context())
+		r.Dispatchers.Round(r.t.Context())
 		all = list.Items
 	}
 	return all
@@ -69,7 +70,7 @@ func held(t *testing.T, all []v1alpha1.SidestepChannel) *v1alpha1.SidestepChanne
 	t.Helper()
 	var found *v1alpha1.SidestepChannel
 	for i := range all {
-		if isHeld(&all[i]) {
+		if channellog.IsHeld(&all[i]) {
 			if found != nil {
 				t.Fatalf("events are held in %s and %s", found.Name, all[i].Name)
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
@@ -24,7 +25,7 @@ func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (i
 	outer.Status.Backend = "any" // set a dummy backend, because watch.Table skips channels that have none
 	list := []*v1alpha1.SidestepChannel{&outer}
 	for i := range all.Items {
-		if other := &all.Items[i]; other.DeletionTimestamp.IsZero() && !isHeld(other) {
+		if other := &all.Items[i]; other.DeletionTimestamp.IsZero() && !channellog.IsHeld(other) {
 			list = append(list, other)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/installation"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -44,7 +45,7 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	}
 	r.now = r.deleted.Add(time.Minute)
 	r.round()
-	r.now = r.now.Add(2 * returnedStays)
+	r.now = r.now.Add(2 * installation.ReturnedStays)
 	if lag := held(t, r.round()).Status.Lag; lag == nil || *lag != 1 {
 		t.Error("the status does not tell of one event")
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -35,7 +37,7 @@ func (w *work) join(ctx context.Context) {
 func (w *work) joinProblem(ctx context.Context) (string, error) {
 	name, kind := adminapi.FlowOf(w.c.Name)
 	switch {
-	case w.c.Spec.Join == nil, isHeld(w.c), w.c.Labels[returnedLabel] != "":
+	case w.c.Spec.Join == nil, channellog.IsHeld(w.c), w.c.Labels[watch.ReturnedLabel] != "":
 		return "", nil
 	case kind != sequence.ParallelKind:
 		return "spec.join has no effect: it is for the channelTemplate of a Parallel; a Trigger joins events by the annotation " + join.TypesAnnotation, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 )
 
 // lags updates the channel's lag (its number of unacked records) in the status, if a measurement is due.
@@ -37,10 +38,10 @@ func (w *work) lags(ctx context.Context) error {
 			return err
 		}
 		events := left.Unsettled.Records - left.Journaled
-		if isHeld(w.c) { // for a removed subscription, count dead letters too: operators use the total to decide what to drop
+		if channellog.IsHeld(w.c) { // for a removed subscription, count dead letters too: operators use the total to decide what to drop
 			events += left.Kept.Records
 		}
-		if isHeld(w.c) && left.Journaled > 0 {
+		if channellog.IsHeld(w.c) && left.Journaled > 0 {
 			parts, err := channel.WaitingParts(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 			if err != nil {
 				return err
@@ -50,7 +51,7 @@ func (w *work) lags(ctx context.Context) error {
 		most = max(most, events)
 		status.OldestUnsettled = oldest(status.OldestUnsettled, left.OldestDue)
 	}
-	if isHeld(w.c) {
+	if channellog.IsHeld(w.c) {
 		inner, err := w.inInnerFlows(ctx, w.c)
 		if err != nil {
 			return err

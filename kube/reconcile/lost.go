@@ -5,6 +5,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 )
 
 // recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. Dispatchers keep publishing meanwhile. So
@@ -25,6 +26,6 @@ func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error
 		return err
 	}
 	w.event(warning, "PositionLost", "The backend had lost the position of subscription %s, with any events that waited for it; it is made anew",
-		nameOf(&lost.Subscriber))
+		channellog.NameOf(&lost.Subscriber))
 	return nil
 }

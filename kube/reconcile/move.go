@@ -14,6 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -26,13 +28,6 @@ const (
 )
 
 func isNotFound(err error) bool { return errors.Is(err, backend.ErrNotFound) }
-
-// placeOf converts the log placement in a channel's status to swapbackend's type.
-func placeOf(p *v1alpha1.Place, ordered bool) swapbackend.Place {
-	return swapbackend.Place{
-		Home: p.Home, Next: p.Next, Former: p.Former, Ordered: ordered, Partitions: p.Partitions, Growing: p.Growing,
-	}
-}
 
 // locate prepares the backend client w.admin for this channel, by telling it where the log is stored. That comes from the channel's
 // status, and defaults to the namespace's backend.
@@ -55,7 +50,7 @@ func (r *Reconciler) leavePlace(ctx context.Context, key types.NamespacedName) {
 
 func (w *work) place() swapbackend.Place {
 	if p := w.c.Status.Place; p != nil {
-		return placeOf(p, w.description().Ordered)
+		return channellog.PlaceOf(p, w.description().Ordered)
 	}
 	return swapbackend.Place{Home: w.belongs(), Ordered: w.description().Ordered, Partitions: w.wantsPartitions()}
 }
@@ -74,7 +69,7 @@ func (w *work) setPlace(p swapbackend.Place) {
 // moves reports whether the log is moving to another backend, or needs to.
 func (w *work) moves() bool {
 	p := w.c.Status.Place
-	return p != nil && w.belongs() != "" && (p.Home != w.belongs() || placeOf(p, false).Moving())
+	return p != nil && w.belongs() != "" && (p.Home != w.belongs() || channellog.PlaceOf(p, false).Moving())
 }
 
 // move advances the log's migration to its configured backend by one phase; see swapbackend. Each phase is saved in status.place before it
@@ -95,8 +90,8 @@ func (w *work) move(ctx context.Context) error {
 	case f == nil:
 		waiting("dispatchers are being asked where they are")
 		return nil
-	case f.elsewhere != "":
-		waiting("%s", f.elsewhere)
+	case f.Elsewhere != "":
+		waiting("%s", f.Elsewhere)
 		return nil
 	}
 	if err := w.confirm(ctx); err != nil {
@@ -173,14 +168,14 @@ func (w *work) groups() []string {
 
 // wantPlace adds what dispatchers must do while the log migrates between backends: use the backends in status.place. Before the migration
 // starts, they must also have opened the target backend.
-func (w *work) wantPlace(to *want) {
+func (w *work) wantPlace(to *dispatcherpoll.Want) {
 	if !w.moves() {
 		return
 	}
 	p := w.c.Status.Place
-	to.place = &dispatcherstatus.Place{Home: p.Home, Next: p.Next, Former: p.Former}
-	if !placeOf(p, false).Moving() {
-		to.uses = w.belongs()
+	to.Place = &dispatcherstatus.Place{Home: p.Home, Next: p.Next, Former: p.Former}
+	if !channellog.PlaceOf(p, false).Moving() {
+		to.Uses = w.belongs()
 	}
 }
 
@@ -209,7 +204,7 @@ func (w *work) mayMakeGroups() bool {
 		return true
 	}
 	f := w.Dispatchers.Await(w.key(), w.want())
-	if f == nil || f.alone != "" {
+	if f == nil || f.Alone != "" {
 		return false // the channel is requeued when the dispatchers' replies change
 	}
 	w.c.Status.EarlyDeletion = ""

@@ -7,19 +7,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// namesFlawed records a problem with deduplicating runs, and requeues all channels. The argument says why the payload store cannot reserve
-// unique run names. "" clears the problem.
-func (s *System) namesFlawed(flaw string) {
-	s.mu.Lock()
-	s.namesFlaw = flaw
-	s.mu.Unlock()
-	s.poke()
-}
-
 // runsOnce sets a warning condition if the channel should prevent duplicate runs but cannot. We detect a duplicate by reserving the event's
 // source and id in the payload store, and not every store supports that.
 func (w *work) runsOnce() {
-	if flaw := w.settings.namesFlaw; flaw != "" && takesNames(w.c) {
+	if flaw := w.settings.NamesFlaw; flaw != "" && takesNames(w.c) {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "%s", flaw)
 		return
 	}

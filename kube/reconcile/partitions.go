@@ -5,9 +5,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 )
 
 // wantsPartitions returns how many partitions a new channel gets.
@@ -21,11 +21,11 @@ func (w *work) mayPartition() error {
 	if w.wantsPartitions() <= 1 || !w.description().Ordered {
 		return nil
 	}
-	switch f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID, partitions: true}); {
+	switch f := w.Dispatchers.Await(w.key(), dispatcherpoll.Want{UID: w.c.UID, Partitions: true}); {
 	case f == nil:
 		return errBehind // the dispatchers have not replied yet
-	case f.former != "":
-		return fmt.Errorf("a PerKey channel with several partitions waits for the upgrade to end: %s: %w", f.former, backend.ErrUnavailable)
+	case f.Former != "":
+		return fmt.Errorf("a PerKey channel with several partitions waits for the upgrade to end: %s: %w", f.Former, backend.ErrUnavailable)
 	}
 	return nil
 }
@@ -64,21 +64,4 @@ func (w *work) grow(ctx context.Context) error {
 	}
 	w.event(normal, "PartitionsAdded", "The log has %d partitions", p.Partitions)
 	return w.admin.Set(w.log(), w.place())
-}
-
-// partitionsOf returns a subscription's group in each partition of a channel's log.
-func partitionsOf(c *v1alpha1.SidestepChannel, uid string) []channel.Group {
-	return partitionsAt(c.Status.Place, c.Namespace+"/"+c.Name, uid)
-}
-
-func partitionsAt(p *v1alpha1.Place, log, uid string) []channel.Group {
-	n := 1
-	if p != nil {
-		n = max(n, p.Partitions, p.Growing)
-	}
-	groups := make([]channel.Group, n)
-	for i := range groups {
-		groups[i] = channel.Group{Log: backend.Partition(log, i), UID: uid}
-	}
-	return groups
 }

@@ -35,7 +35,7 @@ func reconciling(
 		for range 5 {
 			// Ignore errors from the parts of a channel that this fixture does not set up.
 			_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: key})
-			r.Dispatchers.round(t.Context())
+			r.Dispatchers.Round(t.Context())
 		}
 		is := new(v1alpha1.SidestepChannel)
 		if err := api.Get(t.Context(), key, is); err != nil {

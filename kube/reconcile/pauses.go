@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -75,7 +76,7 @@ func (w *work) movePauses(ctx context.Context) error {
 		if c != nil {
 			var all []string
 			for i := range c.Status.Positions {
-				all = append(all, nameOf(&c.Status.Positions[i].Subscriber))
+				all = append(all, channellog.NameOf(&c.Status.Positions[i].Subscriber))
 			}
 			err = w.annotate(ctx, c, adminapi.PausedAnnotation, adminapi.SetPaused(c.Annotations[adminapi.PausedAnnotation], all, []string{c.Name}, paused))
 		}
@@ -100,7 +101,9 @@ func (w *work) readPauses(ctx context.Context) (_ *pauseRecord, editing bool, _ 
 		if c == nil || !c.DeletionTimestamp.IsZero() {
 			return nil, false, err
 		}
-		i := slices.IndexFunc(c.Status.Positions, func(p v1alpha1.Position) bool { return p.State == v1alpha1.Active && nameOf(&p.Subscriber) == c.Name })
+		i := slices.IndexFunc(c.Status.Positions, func(p v1alpha1.Position) bool {
+			return p.State == v1alpha1.Active && channellog.NameOf(&p.Subscriber) == c.Name
+		})
 		if i < 0 {
 			return nil, false, nil
 		}

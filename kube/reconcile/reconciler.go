@@ -25,6 +25,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -45,8 +47,6 @@ const (
 	startPoll = 100 * time.Millisecond
 	// endPoll is how often a channel in a terminating namespace is reconciled.
 	endPoll = time.Second
-	// adminTimeout limits the backend calls of one reconciliation.
-	adminTimeout = 30 * time.Second
 )
 
 // Reconciler reconciles SidestepChannels. Its fields must not change once it runs.
@@ -107,7 +107,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 	if s.Starting {
 		return ctrl.Result{RequeueAfter: startPoll}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, channellog.AdminTimeout)
 	defer cancel()
 	w := &work{Reconciler: r, c: c.DeepCopy(), stored: c, settings: &s, now: r.now()}
 	if !c.DeletionTimestamp.IsZero() {
@@ -207,8 +207,8 @@ func (w *work) keep(ctx context.Context) error {
 	w.c.Status.ObservedGeneration = w.c.Generation
 	w.configured()
 	w.quota()
-	w.circle()
-	w.limitsKept()
+	dispatcherpoll.MarkCircle(w.Dispatchers, w.c)
+	dispatcherpoll.MarkLimitsKept(w.Dispatchers, w.c)
 	w.runsOnce()
 	var err error
 	if !w.backendIsDown() {
@@ -411,7 +411,7 @@ func (w *work) retire(ctx context.Context) error {
 		if left > 0 && p.State == v1alpha1.Leaving {
 			dropped += left
 			w.event(warning, "RecordsDiscarded", "Subscription %s was removed; %d events that it had yet to settle are dropped",
-				nameOf(&p.Subscriber), left)
+				channellog.NameOf(&p.Subscriber), left)
 		}
 	}
 	if changed {
@@ -442,7 +442,7 @@ func (w *work) deleteGroups(ctx context.Context) error {
 	stay := make([]v1alpha1.Position, 0, len(w.c.Status.Positions))
 	for _, p := range w.c.Status.Positions {
 		uid := types.UID(p.GroupName())
-		gone := isGoing(p) && !f.lingering[uid]
+		gone := isGoing(p) && !f.Lingering[uid]
 		var err error
 		if gone && p.State == v1alpha1.Moving {
 			gone, err = w.hold(ctx, &p)

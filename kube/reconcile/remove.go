@@ -15,6 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -44,10 +46,10 @@ func (w *work) remove(ctx context.Context) error {
 	if err := w.save(ctx); err != nil {
 		return err
 	}
-	f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID})
+	f := w.Dispatchers.Await(w.key(), dispatcherpoll.Want{UID: w.c.UID})
 	drained := w.c.Conditions().GetCondition(v1alpha1.ConditionDrained)
 	waited := drained.IsTrue() && w.now.Sub(drained.LastTransitionTime.Inner.Time) > leaveWait
-	if (f == nil || f.present != "") && !waited {
+	if (f == nil || f.Present != "") && !waited {
 		w.soon(time.Second)
 		return nil // the channel is requeued when the dispatchers' replies change
 	}
@@ -103,8 +105,8 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	f := w.Dispatchers.Await(w.key(), want{uid: w.c.UID})
-	open := f == nil || f.unclosed != ""
+	f := w.Dispatchers.Await(w.key(), dispatcherpoll.Want{UID: w.c.UID})
+	open := f == nil || f.Unclosed != ""
 	broker, err := w.brokerHas(ctx)
 	if err != nil {
 		return false, err
@@ -141,7 +143,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		case fed != "":
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s still leads here", fed)
 		case open && f != nil:
-			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "%s", f.unclosed)
+			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "%s", f.Unclosed)
 		case !open:
 			manage.MarkFalse(v1alpha1.ConditionDrained, "Draining", "channel %s has events that may be for this Trigger", w.c.Spec.Trigger.Broker)
 		}
@@ -218,8 +220,8 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 // isLate reports whether a deleted channel's drain deadline has passed. A channel that was deleted because an edit shortened its Sequence
 // or Parallel has no deadline.
 func (w *work) isLate(ctx context.Context) (bool, error) {
-	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
-		return isHeld(w.c), nil
+	if channellog.IsHeld(w.c) || w.now.Before(w.drainsUntil()) {
+		return channellog.IsHeld(w.c), nil
 	}
 	lost, err := w.isLost(ctx, w.c.Name, sequence.PartOf(w.c.Name, w.c.Name))
 	return !lost, err
@@ -281,7 +283,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 				replied = replied || replies
 				key := watch.Key(c.Namespace, c.Name)
 				first = cmp.Or(first, key)
-				groups[byKey[key]] = append(groups[byKey[key]], partitionsOf(byKey[key], s.UID)...)
+				groups[byKey[key]] = append(groups[byKey[key]], channellog.PartitionsOf(byKey[key], s.UID)...)
 			}
 		}
 	}
@@ -310,5 +312,5 @@ func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	if err != nil || !watch.Known(broker) {
 		return backend.Lag{}, client.IgnoreNotFound(err)
 	}
-	return w.unsettledOf(ctx, map[*v1alpha1.SidestepChannel][]channel.Group{broker: groupsOf(broker)})
+	return w.unsettledOf(ctx, map[*v1alpha1.SidestepChannel][]channel.Group{broker: channellog.GroupsOf(broker)})
 }

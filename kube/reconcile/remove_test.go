@@ -101,7 +101,7 @@ func (r *removal) served() bool {
 		if _, err := r.Reconcile(r.t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(r.c)}); err != nil {
 			r.t.Fatal(err)
 		}
-		r.Dispatchers.round(r.t.Context()) // there are no dispatchers, so none blocks the removal
+		r.Dispatchers.Round(r.t.Context()) // there are no dispatchers, so none blocks the removal
 	}
 	is := new(v1alpha1.SidestepChannel)
 	err := r.Client.Get(r.t.Context(), client.ObjectKeyFromObject(r.c), is)

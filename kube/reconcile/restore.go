@@ -12,6 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/installation"
 	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -21,23 +23,19 @@ import (
 // an outer flow that is not back yet.
 const restoreWait = 10 * time.Minute
 
-func owns(ps []v1alpha1.Position, group string) bool {
-	return slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.GroupName() == group })
-}
-
 // formerGroups returns the consumer groups that earlier subscriptions left on the channel's log, and their total record count. It finds
 // them in the inventory, so it asks the backend only if there are any.
 func (w *work) formerGroups(ctx context.Context) (all []inventory.Entry, records int64, _ error) {
-	for _, e := range w.settings.stock.get().all.Of(w.log()) {
-		if owns(w.stored.Status.Positions, e.Group) {
+	for _, e := range w.settings.Stock.Get().All.Of(w.log()) {
+		if channellog.Owns(w.stored.Status.Positions, e.Group) {
 			continue
 		}
-		is, err := contentsOf(ctx, w.admin, &e)
+		is, err := channellog.ContentsOf(ctx, w.admin, &e)
 		if err != nil {
 			return nil, 0, err
 		}
-		if is.exists {
-			all, records = append(all, e), records+is.records
+		if is.Exists {
+			all, records = append(all, e), records+is.Records
 		}
 	}
 	return all, records, nil
@@ -74,7 +72,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 			if e := &former[j]; e.Group == p.GroupName() {
 				own = nil // nothing to take over: the subscription's own group exists, and only the status was lost
 				break
-			} else if e.Name == nameOf(&p.Subscriber) && !owns(fresh, e.Group) && (own == nil || own.Removed) {
+			} else if e.Name == channellog.NameOf(&p.Subscriber) && !channellog.Owns(fresh, e.Group) && (own == nil || own.Removed) {
 				own = e
 			}
 		}
@@ -85,7 +83,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 			return err
 		}
 		p.Group, p.Restoring = own.Group, true
-		w.settings.stock.change(func(is *stock) { is.adopted = time.Now() })
+		w.settings.Stock.NoteAdoption()
 		w.event(normal, "Adopted", "Subscription %s goes on with the stored events of its name", own.Name)
 	}
 	return nil
@@ -118,27 +116,27 @@ func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 
 // hasUnowned reports whether l contains a group on the channel's log that no subscription owns.
 func (w *work) hasUnowned(l inventory.List) bool {
-	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !owns(w.c.Status.Positions, e.Group) })
+	return slices.ContainsFunc(l.Of(w.log()), func(e inventory.Entry) bool { return !channellog.Owns(w.c.Status.Positions, e.Group) })
 }
 
 // endRestore lets subscriptions that were restored from a backup start delivering. It waits until all the backup's subscriptions exist
 // again, or restoreWait has passed. Meanwhile the Restored condition explains the wait.
 func (w *work) endRestore() {
-	is, manage, ps := w.settings.stock.get(), w.c.Conditions(), w.c.Status.Positions
+	is, manage, ps := w.settings.Stock.Get(), w.c.Conditions(), w.c.Status.Positions
 	restoring := slices.ContainsFunc(ps, func(p v1alpha1.Position) bool { return p.Restoring })
-	if restoring && w.now.Sub(is.adopted) < restoreWait && (is.incomplete || !is.taken.After(is.adopted)) {
+	if restoring && w.now.Sub(is.Adopted) < restoreWait && (is.Incomplete || !is.Taken.After(is.Adopted)) {
 		manage.MarkFalse(v1alpha1.ConditionRestored, "AwaitsFlows",
 			"its events wait until all flows of the backup are applied, or none has come for %v; the annotation %s of the ConfigMap sidestep-state lists the missing ones",
-			restoreWait, unownedAnnotation)
-		w.soon(2 * inventoryPoll)
+			restoreWait, installation.UnownedAnnotation)
+		w.soon(2 * installation.InventoryPoll)
 		return
 	}
 	for i := range ps {
 		ps[i].Restoring = false
 	}
-	if w.hasUnowned(is.unowned) {
+	if w.hasUnowned(is.Unowned) {
 		manage.MarkFalse(v1alpha1.ConditionRestored, "EventsUnowned",
-			"its log keeps events for a subscription that it does not have: see the annotation %s of the ConfigMap sidestep-state", unownedAnnotation)
+			"its log keeps events for a subscription that it does not have: see the annotation %s of the ConfigMap sidestep-state", installation.UnownedAnnotation)
 		return
 	}
 	_ = manage.ClearCondition(v1alpha1.ConditionRestored)

@@ -47,7 +47,7 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 		Watches(&eventingv1.Broker{}, handler.EnqueueRequestsFromMapFunc(ofBroker), builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		Watches(&v1alpha1.SidestepWorkflow{}, &handler.EnqueueRequestForObject{}, builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesMetadata(&corev1.Namespace{}, handler.EnqueueRequestsFromMapFunc(r.inEndingNamespace)).
-		WatchesRawSource(source.Channel(r.Dispatchers.changed,
+		WatchesRawSource(source.Channel(r.Dispatchers.Changed(),
 			handler.TypedEnqueueRequestsFromMapFunc(func(_ context.Context, c *v1alpha1.SidestepChannel) []ctrlreconcile.Request {
 				return []ctrlreconcile.Request{{NamespacedName: client.ObjectKeyFromObject(c)}}
 			}))).

@@ -21,6 +21,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/kube/sink"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
@@ -53,13 +55,6 @@ func oldest(a *metav1.Time, b time.Time) *metav1.Time {
 	}
 	t := metav1.NewTime(b.Truncate(time.Second))
 	return &t
-}
-
-func nameOf(s *eventingduckv1.SubscriberSpec) string {
-	if s.Name != nil && *s.Name != "" {
-		return *s.Name
-	}
-	return string(s.UID)
 }
 
 // reach ensures that the Service behind the channel's host name exists.
@@ -168,20 +163,20 @@ func (w *work) policies(ctx context.Context) error {
 }
 
 // want returns the state that dispatchers must reach before the channel is ready.
-func (w *work) want() want {
-	out := want{uid: w.c.UID, subscriptions: map[types.UID]int64{}}
+func (w *work) want() dispatcherpoll.Want {
+	out := dispatcherpoll.Want{UID: w.c.UID, Subscriptions: map[types.UID]int64{}}
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
 			// Take the generation from the spec, because the copy in p.Subscriber is not updated until an edit of the Sequence is complete.
-			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation
+			out.Subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation
 		case v1alpha1.Moving, v1alpha1.Leaving:
-			out.without = append(out.without, types.UID(p.GroupName()))
+			out.Without = append(out.Without, types.UID(p.GroupName()))
 		case v1alpha1.Pending, v1alpha1.Draining, v1alpha1.Held:
 		}
 	}
-	out.shared = w.c.Status.EarlyDeletion == v1alpha1.EarlyEnding
+	out.Shared = w.c.Status.EarlyDeletion == v1alpha1.EarlyEnding
 	w.wantPlace(&out)
 	return out
 }
@@ -200,10 +195,10 @@ func (w *work) attend(ctx context.Context) {
 		return
 	}
 	known := manage.GetCondition(v1alpha1.ConditionDispatchersReady).IsTrue() && (status.Address != nil || !w.reachable)
-	if known && w.Dispatchers.none(ctx) {
+	if known && w.Dispatchers.None(ctx) {
 		known = false // not ready until a new dispatcher starts and replies
 	}
-	var f *finding
+	var f *dispatcherpoll.Finding
 	if !known || w.waits(was) {
 		f = w.Dispatchers.Await(w.key(), w.want())
 		if f == nil && !known {
@@ -212,11 +207,11 @@ func (w *work) attend(ctx context.Context) {
 	}
 	switch {
 	case known || f == nil:
-	case f.replicas == 0:
+	case f.Replicas == 0:
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NoDispatcher", "no dispatcher is running; see the Deployment sidestep-dispatcher")
-	case f.unknown != "" && f.early: // report nothing yet: the dispatchers have had little time to learn of the channel
-	case f.unknown != "":
-		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NotYetKnown", "%s", f.unknown)
+	case f.Unknown != "" && f.Early: // report nothing yet: the dispatchers have had little time to learn of the channel
+	case f.Unknown != "":
+		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NotYetKnown", "%s", f.Unknown)
 	default:
 		manage.MarkTrue(v1alpha1.ConditionDispatchersReady)
 		known = true
@@ -225,8 +220,8 @@ func (w *work) attend(ctx context.Context) {
 	w.subscribers(was, f)
 	if known && !w.waits(nil) {
 		w.Dispatchers.Done(w.key())
-		only := alone(status.Positions) && !w.hasUnowned(w.settings.stock.get().all)
-		if only && !isHeld(w.c) && len(status.Subscribers) == 1 && status.Subscribers[0].Ready == corev1.ConditionTrue {
+		only := alone(status.Positions) && !w.hasUnowned(w.settings.Stock.Get().All)
+		if only && !channellog.IsHeld(w.c) && len(status.Subscribers) == 1 && status.Subscribers[0].Ready == corev1.ConditionTrue {
 			status.EarlyDeletion = v1alpha1.EarlyAllowed
 		}
 	}
@@ -287,7 +282,7 @@ func (w *work) address(ctx context.Context, known bool) {
 
 // subscribers updates status.subscribers from f, the result of polling the dispatchers. If there is no result yet (nil), ready subscribers
 // stay ready.
-func (w *work) subscribers(was map[types.UID]eventingduckv1.SubscriberStatus, f *finding) {
+func (w *work) subscribers(was map[types.UID]eventingduckv1.SubscriberStatus, f *dispatcherpoll.Finding) {
 	at := make(map[types.UID]*v1alpha1.Position, len(w.c.Status.Positions))
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -313,25 +308,25 @@ func (w *work) subscribers(was map[types.UID]eventingduckv1.SubscriberStatus, f 
 // subscriberStatus returns the status of one subscription.
 func subscriberStatus(
 	c *v1alpha1.SidestepChannel, spec *eventingduckv1.SubscriberSpec, p *v1alpha1.Position,
-	was eventingduckv1.SubscriberStatus, f *finding,
+	was eventingduckv1.SubscriberStatus, f *dispatcherpoll.Finding,
 ) eventingduckv1.SubscriberStatus {
 	s := eventingduckv1.SubscriberStatus{UID: spec.UID, ObservedGeneration: spec.Generation, Ready: corev1.ConditionUnknown, Auth: spec.Auth}
 	bad := watch.CheckSubscriber(c, spec)
 	switch {
 	case bad != nil:
 		s.Ready, s.Message = corev1.ConditionFalse, bad.Error()
-	case p != nil && p.State == v1alpha1.Pending && f != nil && f.alone != "":
-		s.Message = f.alone
+	case p != nil && p.State == v1alpha1.Pending && f != nil && f.Alone != "":
+		s.Message = f.Alone
 	case p == nil || p.State != v1alpha1.Active:
 		s.Message = "its position in the log is being made"
 	case was.Ready == corev1.ConditionTrue && was.ObservedGeneration == spec.Generation:
 		s.Ready = corev1.ConditionTrue
-	case f == nil, f.early && f.missing[types.UID(p.GroupName())] != "":
+	case f == nil, f.Early && f.Missing[types.UID(p.GroupName())] != "":
 		s.Message = "dispatchers are being asked whether they know it"
-	case f.replicas == 0:
+	case f.Replicas == 0:
 		s.Message = "no dispatcher is running"
-	case f.missing[types.UID(p.GroupName())] != "":
-		s.Message = f.missing[types.UID(p.GroupName())]
+	case f.Missing[types.UID(p.GroupName())] != "":
+		s.Message = f.Missing[types.UID(p.GroupName())]
 	default:
 		s.Ready = corev1.ConditionTrue
 	}

@@ -28,6 +28,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -50,9 +51,9 @@ func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 			changed = changed || !equality.Semantic.DeepEqual(p.Step, step)
 			p.Step = step
 		case p.State == v1alpha1.Pending:
-			return changed, fmt.Errorf("read the annotations of step %s: %w", nameOf(&p.Subscriber), err)
+			return changed, fmt.Errorf("read the annotations of step %s: %w", channellog.NameOf(&p.Subscriber), err)
 		default:
-			log.FromContext(ctx).Info("the annotations of a step stay as they were", "subscription", nameOf(&p.Subscriber), "error", err.Error())
+			log.FromContext(ctx).Info("the annotations of a step stay as they were", "subscription", channellog.NameOf(&p.Subscriber), "error", err.Error())
 			w.soon(stepPoll)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -31,7 +32,7 @@ const lostPoll = 2 * time.Second
 
 // origin returns c.Name, unless c is a temporary channel for another channel's leftover events. Then it returns that channel's name.
 func origin(c *v1alpha1.SidestepChannel) string {
-	if isHeld(c) {
+	if channellog.IsHeld(c) {
 		return c.Annotations[adminapi.RemovedAnnotation]
 	}
 	return c.Name
@@ -56,7 +57,7 @@ func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	for i := range all.Items {
 		switch c := &all.Items[i]; {
 		case c.Name == w.c.Name || remover.FlowOf(origin(c)) != of:
-		case isHeld(c):
+		case channellog.IsHeld(c):
 			if c.DeletionTimestamp.IsZero() {
 				f.held = append(f.held, c)
 			}
@@ -75,14 +76,14 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 		var groups []channel.Group
 		for i := range c.Status.Positions {
 			if p := &c.Status.Positions[i]; p.Delivered() || p.State == v1alpha1.Moving {
-				groups = append(groups, partitionsOf(c, p.GroupName())...)
+				groups = append(groups, channellog.PartitionsOf(c, p.GroupName())...)
 			}
 		}
 		if c.Status.Place == nil || len(groups) == 0 {
 			continue
 		}
-		for _, id := range placeOf(c.Status.Place, false).All() {
-			if left, err := backlogOn(ctx, w.admin, id, groups); err != nil || left.Unsettled.Records+left.Kept.Records > 0 {
+		for _, id := range channellog.PlaceOf(c.Status.Place, false).All() {
+			if left, err := channellog.BacklogOn(ctx, w.admin, id, groups); err != nil || left.Unsettled.Records+left.Kept.Records > 0 {
 				return err == nil, err
 			}
 		}
@@ -99,7 +100,7 @@ func (w *work) haveEvents(ctx context.Context, channels []*v1alpha1.SidestepChan
 // channels, and the nested flows that w.c has called.
 func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
-	if err != nil || f.entrance != nil || isHeld(w.c) {
+	if err != nil || f.entrance != nil || channellog.IsHeld(w.c) {
 		return false, err
 	}
 	if has, err := w.haveEvents(ctx, slices.Concat(f.deleted, f.held)); err != nil || has {
@@ -153,7 +154,7 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 // saveRetained runs before the subscription p is deleted. It moves the events that p keeps for replay (spec.retain) to the flow's first
 // step. Dispatchers normally do that while p drains. But draining is cut short if an edit soon adds a step in p's place.
 func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
-	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
+	part := sequence.PartOf(w.c.Name, channellog.NameOf(&p.Subscriber))
 	if w.c.Spec.Retain == "" || part.Number == 0 {
 		return true, nil
 	}
@@ -164,13 +165,13 @@ func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done boo
 	first := channel.Group{Log: watch.Key(c.Namespace, c.Name), UID: group}
 	names, err := w.admin.SideLogsOf(ctx, []string{w.log()})
 	if err == nil {
-		err = w.admin.Set(first.Log, placeOf(c.Status.Place, c.Spec.Ordering == v1alpha1.PerKey))
+		err = w.admin.Set(first.Log, channellog.PlaceOf(c.Status.Place, c.Spec.Ordering == v1alpha1.PerKey))
 	}
 	limited, cancel := context.WithTimeout(ctx, moveTime)
 	defer cancel()
 	for _, name := range names {
 		if err == nil && letters.RetainsFor(name, channel.Group{Log: w.log(), UID: p.GroupName()}) {
-			err = letters.MoveRetained(limited, w.admin, w.settings.room, name, part.Number, first)
+			err = letters.MoveRetained(limited, w.admin, w.settings.Room, name, part.Number, first)
 		}
 	}
 	if limited.Err() != nil && errors.Is(err, context.DeadlineExceeded) {
@@ -191,7 +192,7 @@ func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alph
 	for i := range all.Items {
 		c := &all.Items[i]
 		for _, p := range c.Status.Positions {
-			if c.DeletionTimestamp.IsZero() && c.Status.Place != nil && p.State == v1alpha1.Active && sequence.PartOf(c.Name, nameOf(&p.Subscriber)) == part {
+			if c.DeletionTimestamp.IsZero() && c.Status.Place != nil && p.State == v1alpha1.Active && sequence.PartOf(c.Name, channellog.NameOf(&p.Subscriber)) == part {
 				return c, p.GroupName(), nil
 			}
 		}
@@ -211,7 +212,7 @@ func (w *work) adoptLost(ctx context.Context) error {
 		return err
 	}
 	from := origin(w.c)
-	if lost, err := w.isLost(ctx, from, sequence.PartOf(from, nameOf(&w.c.Status.Positions[0].Subscriber))); err != nil || !lost {
+	if lost, err := w.isLost(ctx, from, sequence.PartOf(from, channellog.NameOf(&w.c.Status.Positions[0].Subscriber))); err != nil || !lost {
 		return err
 	}
 	delete(w.c.Annotations, adminapi.PausedAnnotation)
@@ -224,10 +225,10 @@ func (w *work) adoptLost(ctx context.Context) error {
 // growing is true if other steps may still send events to p, as they can shortly after the removal. stillLate is true if the deadline has
 // passed and applies to p. It does not apply to a step that an edit cut from the end of its flow.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
-	name := nameOf(&p.Subscriber)
+	name := channellog.NameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)
 	replaced := slices.ContainsFunc(w.c.Status.Positions, func(other v1alpha1.Position) bool {
-		return other.Since == nil && nameOf(&other.Subscriber) == name
+		return other.Since == nil && channellog.NameOf(&other.Subscriber) == name
 	})
 	switch {
 	case part.Flow == "" || replaced || p.State != v1alpha1.Draining:

@@ -18,6 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/channellog"
+	"github.com/sidestep-dev/sidestep/kube/internal/installation"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -69,7 +71,7 @@ func deletedGreet(t *testing.T) *removal {
 // goes into the first result. Otherwise the channel's own name goes into the second.
 func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 	for i := range all {
-		if c := &all[i]; isHeld(c) {
+		if c := &all[i]; channellog.IsHeld(c) {
 			held = append(held, origin(c))
 		} else {
 			others = append(others, c.Name)
@@ -91,7 +93,7 @@ func TestADeletedFlowIsHeldWhole(t *testing.T) {
 	if held, others := origins(r.round()); !slices.Equal(held, want) || len(others) > 0 {
 		t.Fatalf("%q are held, and %q are there; want all three held", held, others)
 	}
-	r.now = r.now.Add(2 * returnedStays)
+	r.now = r.now.Add(2 * installation.ReturnedStays)
 	all := r.round()
 	if held, _ := origins(all); !slices.Equal(held, want) {
 		t.Fatalf("later %q are held, want all three", held)

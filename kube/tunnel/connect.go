@@ -1,25 +1,22 @@
 package tunnel
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
+	"github.com/sidestep-dev/sidestep/kube/internal/apiclient"
+	"github.com/sidestep-dev/sidestep/kube/internal/podmerge"
 )
 
 // dispatchers is the label selector for dispatcher pods.
@@ -28,14 +25,12 @@ const dispatchers = "app.kubernetes.io/name=sidestep,app.kubernetes.io/component
 // adminPort is the name of the port that the admin server has in a pod.
 const adminPort = "admin"
 
-// maxAnswer limits the size of an answer of the API server.
-const maxAnswer = 16 << 20
+// cluster makes the requests that the commands need of a Kubernetes API server.
+type cluster struct{ *apiclient.Client }
 
-// cluster is an authenticated client for a Kubernetes API server.
-type cluster struct {
-	config *rest.Config
-	http   *http.Client
-	base   string
+func newCluster(config *rest.Config) (*cluster, error) {
+	api, err := apiclient.New(config)
+	return &cluster{api}, err
 }
 
 // Connect implements command.Connect.
@@ -58,9 +53,11 @@ func Connect(ctx context.Context, c command.Cluster) (*command.Fleet, error) {
 		return nil, err
 	}
 	f.Pause = as.pausing()
-	f.Together = api.together
+	f.Together = func(ctx context.Context, services []string) (string, error) {
+		return podmerge.Together(ctx, api.Client, services)
+	}
 	f.Colocate = func(ctx context.Context, of *command.Colocation) error {
-		return colocation{api, of, c.System}.print(ctx)
+		return podmerge.Colocate(ctx, api.Client, of, c.System)
 	}
 	if c.All {
 		f.Namespace = ""
@@ -100,60 +97,11 @@ func open(c command.Cluster) (*cluster, string, error) {
 	return api, cmp.Or(c.Namespace, own), err
 }
 
-func newCluster(config *rest.Config) (*cluster, error) {
-	client, err := rest.HTTPClientFor(config)
-	if err != nil {
-		return nil, fmt.Errorf("use the kubeconfig: %w", err)
-	}
-	base, _, err := rest.DefaultServerUrlFor(config)
-	if err != nil {
-		return nil, fmt.Errorf("use the kubeconfig: %w", err)
-	}
-	return &cluster{config: config, http: client, base: strings.TrimSuffix(base.String(), "/")}, nil
-}
-
-// call sends a request to the API server, and decodes the JSON response into v.
-func (c *cluster) call(ctx context.Context, method, path string, body, v any) error {
-	var text []byte
-	if body != nil {
-		var err error
-		if text, err = json.Marshal(body); err != nil {
-			return err
-		}
-	}
-	req, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(text))
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Accept", "application/json")
-	req.Header.Set("Content-Type", "application/json")
-	if method == http.MethodPatch {
-		req.Header.Set("Content-Type", string(types.MergePatchType))
-	}
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return fmt.Errorf("ask the cluster: %w", err)
-	}
-	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	if err != nil {
-		return fmt.Errorf("read the cluster's answer: %w", err)
-	}
-	if resp.StatusCode > 299 {
-		var status metav1.Status
-		if json.Unmarshal(answer, &status) == nil && status.Message != "" {
-			return &refusal{resp.StatusCode, status.Message}
-		}
-		return &refusal{resp.StatusCode, "the cluster answers " + resp.Status}
-	}
-	return json.Unmarshal(answer, v)
-}
-
 // dispatchers lists the running dispatcher pods.
 func (c *cluster) dispatchers(ctx context.Context, namespace string) ([]corev1.Pod, error) {
 	var list corev1.PodList
 	path := "/api/v1/namespaces/" + url.PathEscape(namespace) + "/pods?labelSelector=" + url.QueryEscape(dispatchers)
-	if err := c.call(ctx, http.MethodGet, path, nil, &list); err != nil {
+	if err := c.Call(ctx, http.MethodGet, path, nil, &list); err != nil {
 		return nil, fmt.Errorf("find the dispatchers in %s: %w", namespace, unbound(err, namespace))
 	}
 	list.Items = slices.DeleteFunc(list.Items, func(p corev1.Pod) bool {

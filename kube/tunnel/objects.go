@@ -2,12 +2,12 @@ package tunnel
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"net/url"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
+	"github.com/sidestep-dev/sidestep/kube/internal/apiclient"
 )
 
 // objects implements capture.Source: it returns the cluster objects that the user may read.
@@ -22,10 +22,9 @@ func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, n
 	path += "/" + of.Plural
 	if name != "" {
 		one := make(map[string]any)
-		err := c.call(ctx, http.MethodGet, path+"/"+url.PathEscape(name), nil, &one)
-		var refused *refusal
+		err := c.Call(ctx, http.MethodGet, path+"/"+url.PathEscape(name), nil, &one)
 		switch {
-		case errors.As(err, &refused) && refused.status == http.StatusNotFound:
+		case apiclient.IsStatus(err, http.StatusNotFound):
 			return nil, nil
 		case err != nil:
 			return nil, err
@@ -38,7 +37,7 @@ func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, n
 			Metadata struct{ Continue string }
 			Items    []map[string]any
 		}
-		if err := c.call(ctx, http.MethodGet, path+"?limit=250&continue="+url.QueryEscape(next), nil, &list); err != nil {
+		if err := c.Call(ctx, http.MethodGet, path+"?limit=250&continue="+url.QueryEscape(next), nil, &list); err != nil {
 			return nil, err
 		}
 		for _, o := range list.Items { // fill in apiVersion and kind, which the API server omits from list items

@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -12,22 +11,10 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/internal/apiclient"
 )
 
-// refusal is a non-2xx response from the API server.
-type refusal struct {
-	status int
-	text   string
-}
-
-func (r *refusal) Error() string { return r.text }
-
-func forbidden(err error) bool { return isStatus(err, http.StatusForbidden) }
-
-func isStatus(err error, status int) bool {
-	var r *refusal
-	return errors.As(err, &r) && r.status == status
-}
+func forbidden(err error) bool { return apiclient.IsStatus(err, http.StatusForbidden) }
 
 // channel has the fields of a SidestepChannel that are used here.
 type channel struct {
@@ -90,7 +77,7 @@ func (c *cluster) acting(token, account string) (*cluster, error) {
 	if account == "" {
 		return c, nil
 	}
-	config := rest.AnonymousClientConfig(c.config)
+	config := rest.AnonymousClientConfig(c.Config)
 	config.BearerToken = token
 	return newCluster(config)
 }
@@ -130,17 +117,17 @@ func (c *cluster) pause(ctx context.Context, of string, names []string, paused b
 	path := channelsPath(namespace) + "/" + url.PathEscape(name)
 	for range patchTries {
 		is := new(channel)
-		if err := c.call(ctx, http.MethodGet, path, nil, is); err != nil {
+		if err := c.Call(ctx, http.MethodGet, path, nil, is); err != nil {
 			return err
 		}
 		var says any // nil deletes the annotation
 		if text := adminapi.SetPaused(is.Annotations[adminapi.PausedAnnotation], is.subscriptions(), names, paused); text != "" {
 			says = text
 		}
-		err = c.call(ctx, http.MethodPatch, path, map[string]any{"metadata": map[string]any{
+		err = c.Call(ctx, http.MethodPatch, path, map[string]any{"metadata": map[string]any{
 			"resourceVersion": is.ResourceVersion, "annotations": map[string]any{adminapi.PausedAnnotation: says},
 		}}, is)
-		if !isStatus(err, http.StatusConflict) {
+		if !apiclient.IsStatus(err, http.StatusConflict) {
 			return err
 		}
 	}

@@ -94,16 +94,16 @@ func (p *pod) open() (net.Conn, error) {
 
 // connect opens the tunnel over WebSockets, and falls back to SPDY if the API server or a proxy does not support them.
 func (p *pod) connect() (httpstream.Connection, error) {
-	at, err := url.Parse(p.base + "/api/v1/namespaces/" + url.PathEscape(p.namespace) + "/pods/" + url.PathEscape(p.name) + "/portforward")
+	at, err := url.Parse(p.Base + "/api/v1/namespaces/" + url.PathEscape(p.namespace) + "/pods/" + url.PathEscape(p.name) + "/portforward")
 	if err != nil {
 		return nil, err
 	}
-	transport, upgrader, err := spdy.RoundTripperFor(p.config)
+	transport, upgrader, err := spdy.RoundTripperFor(p.Config)
 	if err != nil {
 		return nil, err
 	}
 	older := spdy.NewDialer(upgrader, &http.Client{Transport: transport}, http.MethodPost, at)
-	newer, err := portforward.NewSPDYOverWebsocketDialer(at, p.config)
+	newer, err := portforward.NewSPDYOverWebsocketDialer(at, p.Config)
 	if err != nil {
 		return nil, err
 	}

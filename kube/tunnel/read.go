@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -14,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adopt"
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
+	"github.com/sidestep-dev/sidestep/kube/internal/apiclient"
 )
 
 // Read implements command.Program.ReadCluster. Unlike Connect, it needs no dispatcher and no token.
@@ -22,7 +22,7 @@ func Read(c command.Cluster) (_ adopt.Source, namespace string, _ error) { retur
 // List implements adopt.Source.
 func (c *cluster) List(ctx context.Context, of capture.Resource, namespace string) ([]map[string]any, error) {
 	all, err := c.objects(ctx, of, namespace, "")
-	if r := (*refusal)(nil); errors.As(err, &r) && r.status == http.StatusNotFound {
+	if apiclient.IsStatus(err, http.StatusNotFound) {
 		return nil, nil
 	}
 	return all, err
@@ -31,7 +31,7 @@ func (c *cluster) List(ctx context.Context, of capture.Resource, namespace strin
 // EventSources implements adopt.Source. It asks the discovery API, which every user may read, unlike the CRDs.
 func (c *cluster) EventSources(ctx context.Context) (kinds []capture.Resource, _ error) {
 	var groups metav1.APIGroupList
-	if err := c.call(ctx, http.MethodGet, "/apis", nil, &groups); err != nil {
+	if err := c.Call(ctx, http.MethodGet, "/apis", nil, &groups); err != nil {
 		return nil, fmt.Errorf("list the kinds of sources: %w", err)
 	}
 	for _, g := range groups.Groups {
@@ -41,7 +41,7 @@ func (c *cluster) EventSources(ctx context.Context) (kinds []capture.Resource, _
 		seen := len(kinds)
 		for _, v := range g.Versions {
 			var list metav1.APIResourceList
-			if err := c.call(ctx, http.MethodGet, "/apis/"+url.PathEscape(g.Name)+"/"+url.PathEscape(v.Version), nil, &list); err != nil {
+			if err := c.Call(ctx, http.MethodGet, "/apis/"+url.PathEscape(g.Name)+"/"+url.PathEscape(v.Version), nil, &list); err != nil {
 				return kinds, fmt.Errorf("list the kinds of %s: %w", v.GroupVersion, err)
 			}
 			for _, r := range list.APIResources {

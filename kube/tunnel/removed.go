@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/internal/apiclient"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -23,7 +24,7 @@ type removed struct {
 // held lists the channels that hold events of removed flows.
 func (r *removed) held(ctx context.Context, namespace string) ([]channel, error) {
 	var all struct{ Items []channel }
-	if err := r.call(ctx, http.MethodGet, channelsPath(namespace), nil, &all); err != nil {
+	if err := r.Call(ctx, http.MethodGet, channelsPath(namespace), nil, &all); err != nil {
 		return nil, fmt.Errorf("list SidestepChannels: %w", err)
 	}
 	return slices.DeleteFunc(all.Items, func(c channel) bool {
@@ -84,11 +85,11 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 		c := &held[i]
 		path := channelsPath(c.Namespace) + "/" + url.PathEscape(c.Name)
 		if deliver {
-			err = r.call(ctx, http.MethodPatch, path, map[string]any{"metadata": map[string]any{
+			err = r.Call(ctx, http.MethodPatch, path, map[string]any{"metadata": map[string]any{
 				"annotations": map[string]any{adminapi.PausedAnnotation: nil},
 			}}, new(channel))
 		} else {
-			err = r.call(ctx, http.MethodDelete, path, nil, new(channel))
+			err = r.Call(ctx, http.MethodDelete, path, nil, new(channel))
 		}
 		if forbidden(err) {
 			err = fmt.Errorf("%w.\nThe ClusterRole edit, bound in its namespace, allows it", err)
@@ -119,8 +120,8 @@ func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error
 		slices.ContainsFunc(flow, func(held channel) bool { return held.Annotations[adminapi.RemovedAnnotation] == next }) {
 		return nil
 	}
-	err = r.call(ctx, http.MethodGet, channelsPath(namespace)+"/"+url.PathEscape(name), nil, new(channel))
-	if isStatus(err, http.StatusNotFound) {
+	err = r.Call(ctx, http.MethodGet, channelsPath(namespace)+"/"+url.PathEscape(name), nil, new(channel))
+	if apiclient.IsStatus(err, http.StatusNotFound) {
 		return fmt.Errorf("step %s answers to channel %s/%s, which was removed, too: make the flow again, and its events are delivered",
 			cmp.Or(c.subscribers()[0].Name, c.Name), namespace, name)
 	}

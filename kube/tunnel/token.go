@@ -21,7 +21,7 @@ const tokenSeconds = 3600
 // it returns the user's own token. If the kubeconfig has none, it falls back to the ServiceAccount that the user last named for this
 // namespace, and sets *account to that name.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
-	own, err := tokenSentBy(ctx, c.config)
+	own, err := tokenSentBy(ctx, c.Config)
 	named := *account != ""
 	switch {
 	case named && (err != nil || own != ""):
@@ -56,14 +56,14 @@ func (c *cluster) lastAccount(namespace string) string {
 	if err != nil {
 		return ""
 	}
-	return filepath.Join(dir, "sidestep", "service-accounts", url.QueryEscape(c.base+" "+namespace))
+	return filepath.Join(dir, "sidestep", "service-accounts", url.QueryEscape(c.Base+" "+namespace))
 }
 
 func (c *cluster) tokenOf(ctx context.Context, namespace, account string) (string, error) {
 	seconds := int64(tokenSeconds)
 	request := authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: &seconds}}
 	path := "/api/v1/namespaces/" + url.PathEscape(namespace) + "/serviceaccounts/" + url.PathEscape(account) + "/token"
-	if err := c.call(ctx, http.MethodPost, path, &request, &request); err != nil {
+	if err := c.Call(ctx, http.MethodPost, path, &request, &request); err != nil {
 		return "", fmt.Errorf("make a token of ServiceAccount %s/%s: %w", namespace, account, err)
 	}
 	return request.Status.Token, nil

@@ -229,7 +229,7 @@ var rules = []rule{
 	{
 		name:    "the commands that ask a dispatcher do not know the engine",
 		instead: "let a dispatcher find it out, and ask for it through internal/admin/adminapi",
-		of:      []string{"internal/admin/command", "kube/tunnel"}, deep: true, never: []string{
+		of:      []string{"internal/admin/command", "kube/tunnel", "kube/internal/podmerge", "kube/internal/apiclient"}, deep: true, never: []string{
 			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/dispatcher/replica/...", "internal/dispatcher/telemetry/...",
 			"k8s.io/client-go/kubernetes/...", "sigs.k8s.io/controller-runtime/...", "knative.dev/...",
 			"github.com/nats-io/...", "github.com/twmb/...", "github.com/prometheus/...", "github.com/aws/...", "gocloud.dev/...",
@@ -264,7 +264,8 @@ var rules = []rule{
 	{
 		name:    "the controller and the dispatcher share objects and their translation, and no more",
 		instead: "move what both need to kube/watch or kube/clusterbackends",
-		of:      []string{"kube/reconcile"}, never: []string{"kube/serve/...", "internal/dispatcher/replica/..."},
+		of:      []string{"kube/reconcile", "kube/internal/installation", "kube/internal/dispatcherpoll", "kube/internal/channellog"},
+		never:   []string{"kube/serve/...", "internal/dispatcher/replica/..."},
 	},
 	{
 		name:    "the protocol between dispatcher and sidecar needs neither",

@@ -12,7 +12,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// This test pins the fields and methods of public types that are aliases of internal ones, because hack/check-api skips internal/.
+// This test pins the fields and methods of public types that are aliases of internal ones.
 func TestReleasedTypes_KeepTheirFieldsAndMethods(t *testing.T) {
 	var members []string
 	for _, pointer := range []any{

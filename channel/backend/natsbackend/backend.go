@@ -4,24 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // Backend is one connection to JetStream. Create it with Connect.
 type Backend struct {
+	connection
+
 	config    Config
 	names     names
 	next      string // subject prefix for pull requests, with a trailing dot
-	nc        *nats.Conn
-	js        jetstream.JetStream
 	catalog   *catalog
 	side      sideLogs
 	quota     quota
@@ -44,8 +42,7 @@ type Backend struct {
 	// unanchored queues the streams that may need a new dummy message, which keeps the server's current file from emptying (anchor.go).
 	unanchored chan *shard
 
-	ctx     context.Context // canceled when the Backend is closed
-	stop    context.CancelCauseFunc
+	stop    context.CancelCauseFunc // cancels ctx
 	running sync.WaitGroup
 
 	spreads   spreads
@@ -57,8 +54,7 @@ type Backend struct {
 	members map[*nats.Subscription]*member
 	closed  bool
 
-	storeFull  atomic.Bool // whether the store's disk is full; set by watchStoreDisk
-	mayNotList atomic.Bool // set if the NATS user is not permitted to list connections
+	storeFull atomic.Bool // whether the store's disk is full; set by watchStoreDisk
 
 	warnedOfVersion atomic.Bool
 }
@@ -71,13 +67,8 @@ const (
 	deliveryQueue = 64 << 10
 	// largeAtOnce is how many oversized records may be fetched at a time, which bounds their memory use.
 	largeAtOnce = 8
-	// The reconnect delay starts at reconnectFirst and doubles up to reconnectMax.
-	reconnectFirst = 20 * time.Millisecond
-	reconnectMax   = 500 * time.Millisecond
 	// renewPause is the delay between attempts to check the catalog after a reconnect.
 	renewPause = time.Second
-	// pingInterval is how often the server is pinged to detect a silently dropped connection.
-	pingInterval = 10 * time.Second
 )
 
 // Connect opens a Backend, which the caller must Close. ctx applies only to this call. Connect returns ErrUnavailable if the
@@ -126,15 +117,17 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 	if c.Server != nil {
 		b.acks = c.Server.acks
 	}
+	b.connection.config = &b.config
 	b.names = names{prefix: b.config.Prefix, streams: shardCount}
 	b.next = b.config.api() + ".CONSUMER.MSG.NEXT."
 	b.ctx, b.stop = context.WithCancelCause(context.Background())
 	for i := range b.shards {
 		b.shards[i].b, b.shards[i].number = b, i
+		b.shards[i].trim.shard = &b.shards[i]
 	}
 	// Abort the connection attempt if ctx is canceled.
 	waiting := context.AfterFunc(ctx, func() { b.stop(context.Cause(ctx)) })
-	err := b.open(ctx)
+	err := b.open(ctx, b.setUp)
 	if err == nil && !waiting() {
 		err = contextError(ctx)
 	}
@@ -149,54 +142,12 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 	return b, nil
 }
 
-// open connects to the server. With Config.Persist it retries until it succeeds or ctx is done.
-func (b *Backend) open(ctx context.Context) error {
-	for attempts := 0; ; attempts++ {
-		err := b.connect(ctx)
-		if err == nil {
-			return nil
-		}
-		if b.nc != nil {
-			// A missing permission shows up as a timeout, which looks like a leader election. Report the real cause.
-			if denied := b.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
-				err = fmt.Errorf("%w: grant the subjects of docs/permissions.md: %w", denied, backend.ErrUnavailable)
-			}
-			b.nc.Close()
-			b.nc = nil
-		}
-		if !b.config.Persist {
-			return err
-		}
-		b.config.Logger.Warn("JetStream cannot be used yet", "error", err)
-		if !sleep.For(ctx, pause(attempts)) {
-			return errors.Join(err, contextError(ctx))
-		}
-	}
-}
-
-// pause returns the time to wait before a broken connection is tried again.
-func pause(attempts int) time.Duration {
-	return sleep.Doubled(reconnectFirst, attempts, reconnectMax)
-}
-
-func (b *Backend) connect(ctx context.Context) error {
-	d := &dialer{config: &b.config, ctx: b.ctx, records: true}
-	options, err := b.options(d)
-	if err != nil {
-		return err
-	}
-	if b.nc, err = nats.Connect(b.config.URL, options...); err != nil {
-		return errors.Join(err, backend.ErrUnavailable)
-	}
-	d.conn.Store(b.nc)
+// setUp prepares the publisher and the catalog on a new connection.
+func (b *Backend) setUp(ctx context.Context) error {
 	b.limits.MaxRecordBytes = int(b.nc.MaxPayload()) - wireOverhead
 	if b.limits.MaxRecordBytes <= 0 {
 		return fmt.Errorf("the server takes messages of %d bytes at most (max_payload): more than %d are needed",
 			b.nc.MaxPayload(), wireOverhead)
-	}
-	b.js, err = jetstream.NewWithAPIPrefix(b.nc, b.config.api(), jetstream.WithDefaultTimeout(b.config.RequestTimeout))
-	if err != nil {
-		return err
 	}
 	b.publisher = newPublisher(b.nc, b.config.RequestTimeout, b.checkAccepts)
 	answers, err := b.nc.Subscribe(b.publisher.inbox+"*", b.publisher.confirm)
@@ -232,17 +183,7 @@ func (b *Backend) connect(ctx context.Context) error {
 
 // Dial opens another connection to the same servers, for traffic other than records. The caller closes it.
 func (b *Backend) Dial(name string) (*nats.Conn, error) {
-	d := &dialer{config: &b.config, ctx: b.ctx}
-	options, err := b.options(d)
-	if err != nil {
-		return nil, err
-	}
-	nc, err := nats.Connect(b.config.URL, append(options, nats.Name(name))...)
-	if err != nil {
-		return nil, fmt.Errorf("connect %s: %w", name, errors.Join(err, backend.ErrUnavailable))
-	}
-	d.conn.Store(nc)
-	return nc, nil
+	return b.dial(name)
 }
 
 // Dial opens a connection to the servers of a Config, without making a Backend. The caller closes it.
@@ -250,56 +191,8 @@ func Dial(c Config, name string) (*nats.Conn, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	b := &Backend{config: c.withDefaults(), ctx: context.Background()}
-	return b.Dial(name)
-}
-
-func (b *Backend) options(d *dialer) ([]nats.Option, error) {
-	o, err := b.config.authentication()
-	if err != nil {
-		return nil, err
-	}
-	// Make the client library insist on TLS, unless Config.Plain is set. In that case our dialer decides whether plain text is acceptable.
-	if b.config.secure() && b.config.Plain == nil {
-		if _, err := b.config.tls(); err != nil {
-			return nil, err
-		}
-		o = append(o, nats.Secure())
-	}
-	if b.config.Server != nil {
-		o = append(o, nats.InProcessServer(d))
-	} else {
-		o = append(o, nats.SetCustomDialer(d), nats.SkipHostLookup())
-	}
-	if b.config.OnlyURL {
-		o = append(o, nats.IgnoreDiscoveredServers())
-	}
-	if b.config.InboxPrefix != "" {
-		o = append(o, nats.CustomInboxPrefix(b.config.InboxPrefix))
-	}
-	return append(o,
-		nats.Name(b.config.connectionName()),
-		nats.MaxReconnects(-1),
-		nats.CustomReconnectDelay(pause),
-		// Keep reconnecting after an authentication error, because client and server rotate a secret at different times.
-		nats.IgnoreAuthErrorAbort(),
-		// While the connection is down a publish fails at once: the caller decides whether to retry.
-		nats.ReconnectBufSize(-1),
-		nats.PingInterval(pingInterval),
-		nats.MaxPingsOutstanding(2),
-		nats.Timeout(b.config.RequestTimeout),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
-			if b.aboutGiving(err) {
-				b.config.Logger.Info("steps begin when their event is stored, and not before: the account has no permission for that", "error", err)
-				return
-			}
-			if strings.Contains(err.Error(), listConnections) {
-				b.mayNotList.Store(true)
-				return
-			}
-			b.config.Logger.Warn("JetStream connection", "error", err)
-		}),
-	), nil
+	conn := connection{config: new(c.withDefaults()), ctx: context.Background()}
+	return conn.dial(name)
 }
 
 func (b *Backend) newLease(what string, ttl time.Duration) *lease {
@@ -382,22 +275,7 @@ func (b *Backend) Close(ctx context.Context) error {
 	b.publisher.fail(backend.ErrClosed, true)
 	b.stop(backend.ErrClosed)
 	b.running.Wait()
-	err := b.flush(ctx)
-	b.nc.Close()
-	return err
-}
-
-// flush waits until the broker has received the last acks and naks.
-func (b *Backend) flush(ctx context.Context) error {
-	if !b.nc.IsConnected() {
-		return nil // nothing can be flushed; records whose acks were lost will be redelivered
-	}
-	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
-	defer cancel()
-	if err := b.nc.FlushWithContext(ctx); err != nil && b.nc.IsConnected() {
-		return fmt.Errorf("close: the last acks may not have arrived: %w", errors.Join(err, backend.ErrUnavailable))
-	}
-	return nil
+	return b.drain(ctx)
 }
 
 // hand routes each incoming message to the subscription that requested it.

@@ -13,6 +13,7 @@
 // rereads the secret and certificate files each time.
 //
 // The catalog is a stream that lists the logs. A shard is a stream that holds the records of many logs. A member is an open subscription.
+// A trimmer removes the acked records of one shard.
 //
 // Where to look:
 //
@@ -23,7 +24,7 @@
 //     consumers that are created lazily: lategroups.go; counting unacked records: lag.go
 //   - replicated streams: why and when they use limits retention: retention.go, olderprocesses.go; removing their acked records:
 //     trim.go, deletions.go, skipped.go
-//   - connections and authentication: dial.go, credentials.go
+//   - connections and authentication: connection.go, dial.go, credentials.go
 //   - the embedded server: server.go; workarounds for its faults after a kill: repair.go, tombstones/, anchor.go, lastmessage.go;
 //     its memory use and shared fsyncs: internal/natsserver
 //   - data loss on the server: emptied.go, purged.go, deletedconsumers.go

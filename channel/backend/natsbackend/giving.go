@@ -46,9 +46,8 @@ func (b *Backend) takeGiven() {
 }
 
 // aboutGiving reports whether a broker error is about the subjects used to forward records between members.
-func (b *Backend) aboutGiving(err error) bool {
-	// Avoid b.names, which is not fully initialized until connect returns.
-	return strings.Contains(err.Error(), names{prefix: b.config.Prefix}.givenSubject(""))
+func (c *connection) aboutGiving(err error) bool {
+	return strings.Contains(err.Error(), names{prefix: c.config.Prefix}.givenSubject(""))
 }
 
 // Address implements backend.Giver.

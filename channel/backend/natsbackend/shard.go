@@ -47,7 +47,7 @@ type shard struct {
 
 	limitLogged atomic.Pointer[time.Time] // when we last logged that the stream has reached its consumer limit
 
-	trim    trimState
+	trim    trimmer
 	batches publishBatches
 }
 

@@ -111,7 +111,8 @@ func (m *member) ackSubject(sequence, delivery uint64) string {
 
 // rescue looks for records of a side log that NATS has wrongly skipped, and gets them redelivered. Such records are still stored although
 // the consumer reports them as acked. Pass the number of records stored in the log. If redelivery fails, the next call tries again.
-func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.ConsumerInfo, stored uint64) error {
+func (t *trimmer) rescue(ctx context.Context, log *trimmedLog, c *jetstream.ConsumerInfo, stored uint64) error {
+	s := t.shard
 	floor := ackFloor(c)
 	if floor == log.checked && stored <= c.NumPending+uint64(c.NumAckPending) {
 		return nil
@@ -124,14 +125,14 @@ func (s *shard) rescue(ctx context.Context, log *trimmedLog, c *jetstream.Consum
 		log.checked = floor
 		return nil
 	}
-	switch i := slices.IndexFunc(s.trim.members, func(m *member) bool { return m.consumer == c.Name }); {
+	switch i := slices.IndexFunc(t.members, func(m *member) bool { return m.consumer == c.Name }); {
 	case i >= 0 && !log.side.Ordered:
-		if _, _, idle := s.b.trimPauses(); log.adopting == nil {
+		if _, _, idle := s.b.config.trimPauses(); log.adopting == nil {
 			log.adopting = s.b.newLease("adopt-"+c.Name, 2*idle)
 		}
-		err = s.trim.members[i].adopt(ctx, c, floor, func() bool { return !log.adopting.isHalfOver() || log.adopting.acquire(ctx) == nil })
+		err = t.members[i].adopt(ctx, c, floor, func() bool { return !log.adopting.isHalfOver() || log.adopting.acquire(ctx) == nil })
 	case log.side.Ordered:
-		for _, m := range s.trim.members {
+		for _, m := range t.members {
 			m.mu.Lock()
 			if m.consumer == c.Name && m.held[first.sequence] == nil {
 				m.order.doubt() // start a recovery, which reads the skipped records and puts them in order
@@ -165,8 +166,9 @@ func (m *member) isForgottenBy(c *jetstream.ConsumerInfo) bool {
 // the consumer's leader, because the other replicas still know that the record is unacked. It returns true if it asked any node.
 //
 // We do not rewind the consumer to the record, because that would also redeliver all the acked records after it.
-func (s *shard) deposeForgetful(ctx context.Context, readers []*jetstream.ConsumerInfo) (asked bool) {
-	for _, m := range s.trim.members {
+func (t *trimmer) deposeForgetful(ctx context.Context, readers []*jetstream.ConsumerInfo) (asked bool) {
+	s := t.shard
+	for _, m := range t.members {
 		i := slices.IndexFunc(readers, func(c *jetstream.ConsumerInfo) bool { return c.Name == m.consumer })
 		if i < 0 || readers[i].Cluster == nil || len(readers[i].Cluster.Replicas) == 0 || !m.isForgottenBy(readers[i]) {
 			continue

@@ -112,7 +112,7 @@ func TestSkipped_SideLogs(t *testing.T) {
 		noError(t, err)
 		stream.State.Bytes = stream.State.Msgs * largeLog // a large log is purged at once
 		for range 3 {
-			log, err := shard.trimLog(ctxOf(t), stream, s.entry.subject, nil)
+			log, err := shard.trim.trimLog(ctxOf(t), stream, s.entry.subject, nil)
 			noError(t, err)
 			shard.trim.logs = map[string]trimmedLog{s.entry.subject: log}
 		}

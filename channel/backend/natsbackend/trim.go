@@ -38,8 +38,10 @@ const (
 	trimWarnAfter = time.Minute
 )
 
-// trimState is the state kept for one stream between rounds of removing its acked records.
-type trimState struct {
+// trimmer removes the acked records of one stream.
+type trimmer struct {
+	shard *shard
+
 	mu   sync.Mutex
 	acks map[string]map[uint64]localAck // keyed by consumer and sequence; kept until the ack floor passes them
 
@@ -65,7 +67,7 @@ type trimmedLog struct {
 
 // acked remembers an ack, so that the record can be removed even while an earlier record is still unacked. We must track this ourselves,
 // because the server reports only the sequence up to which everything is acked.
-func (t *trimState) acked(consumer string, m *metadata) {
+func (t *trimmer) acked(consumer string, m *metadata) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.acks == nil {
@@ -81,20 +83,20 @@ func (t *trimState) acked(consumer string, m *metadata) {
 }
 
 // acksOf returns a copy of the consumer's acks, keyed by sequence.
-func (t *trimState) acksOf(consumer string) map[uint64]localAck {
+func (t *trimmer) acksOf(consumer string) map[uint64]localAck {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.acks[consumer])
 }
 
-func (t *trimState) hasAcks() bool {
+func (t *trimmer) hasAcks() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.acks) > 0
 }
 
 // forgetAcks forgets the selected acks.
-func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a localAck) bool) {
+func (t *trimmer) forgetAcks(selected func(consumer string, sequence uint64, a localAck) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.acks, func(consumer string, acks map[uint64]localAck) bool {
@@ -105,7 +107,7 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 
 // stragglers returns the records that all the given consumers have acked, but that a purge cannot remove because an earlier record is still
 // unacked. The server does not report such acks, so stragglers relies on the acks that this process sent before the given time.
-func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
+func (t *trimmer) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := make(map[uint64]recordID)
@@ -153,13 +155,13 @@ func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 
 // trimPauses returns three pauses to use between rounds of removing acked records: "busy" if some log is large, "usual" if all
 // logs are small, and "idle" if there is nothing to remove.
-func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
-	return b.config.AckWait / 10, b.config.AckWait / 2, 3 * b.config.AckWait
+func (c *Config) trimPauses() (busy, usual, idle time.Duration) {
+	return c.AckWait / 10, c.AckWait / 2, 3 * c.AckWait
 }
 
 // trim periodically removes acked records from the streams until the Backend is closed.
 func (b *Backend) trim() {
-	busy, usual, _ := b.trimPauses()
+	busy, _, _ := b.config.trimPauses()
 	for sleep.For(b.ctx, busy) {
 		b.eachMember(func(m *member) {
 			m.mu.Lock()
@@ -169,15 +171,7 @@ func (b *Backend) trim() {
 			}
 		})
 		for n := range b.names.streams {
-			s := &b.shards[n]
-			// A NATS bug can mark a record as acked while we are still working on it, and another process would then purge the record.
-			// trimOnce detects this bug, so run it more often while we have unacked records of a channel's log in this stream.
-			holds := slices.ContainsFunc(s.trim.members, func(m *member) bool { return m.deletions == nil })
-			if since := time.Since(s.trim.last); since >= s.trim.pause || since >= usual && (holds || s.trim.hasAcks()) {
-				s.trim.last = time.Now()
-				s.reportTrim(s.trimOnce(b.ctx))
-			}
-			s.trim.members = nil
+			b.shards[n].trim.trimIfDue(b.ctx)
 		}
 	}
 }
@@ -190,14 +184,27 @@ func (b *Backend) Growing() (logs int) {
 	return logs
 }
 
-func (s *shard) reportTrim(err error) {
-	t := &s.trim
+// trimIfDue makes a pass if the pause since the last pass is over.
+func (t *trimmer) trimIfDue(ctx context.Context) {
+	_, usual, _ := t.shard.b.config.trimPauses()
+	// A NATS bug can mark a record as acked while we are still working on it, and another process would then purge the record.
+	// trimOnce detects this bug, so run it more often while we have unacked records of a channel's log in this stream.
+	holds := slices.ContainsFunc(t.members, func(m *member) bool { return m.deletions == nil })
+	if since := time.Since(t.last); since >= t.pause || since >= usual && (holds || t.hasAcks()) {
+		t.last = time.Now()
+		t.report(t.trimOnce(ctx))
+	}
+	t.members = nil
+}
+
+func (t *trimmer) report(err error) {
+	s := t.shard
 	if err == nil || s.b.ctx.Err() != nil {
 		t.failing = time.Time{}
 		t.growing.Store(0)
 		return
 	}
-	if _, t.pause, _ = s.b.trimPauses(); t.failing.IsZero() {
+	if _, t.pause, _ = s.b.config.trimPauses(); t.failing.IsZero() {
 		t.failing = time.Now()
 	}
 	if time.Since(t.failing) > trimWarnAfter && t.growing.Swap(int64(max(1, len(t.logs)))) == 0 {
@@ -207,9 +214,9 @@ func (s *shard) reportTrim(err error) {
 }
 
 // trimOnce removes acked records from all logs of the shard, and sets the pause before its next call.
-func (s *shard) trimOnce(ctx context.Context) error {
-	t := &s.trim
-	_, _, t.pause = s.b.trimPauses()
+func (t *trimmer) trimOnce(ctx context.Context) error {
+	s := t.shard
+	_, _, t.pause = s.b.config.trimPauses()
 	stream, err := s.info(ctx, s.b.names.logSubject(">"))
 	if err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
 		return err
@@ -233,7 +240,7 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	})
 	logs := make(map[string]trimmedLog, len(stream.State.Subjects))
 	for subject := range stream.State.Subjects {
-		if logs[subject], err = s.trimLog(ctx, stream, subject, readersOf(subject, consumers)); err != nil {
+		if logs[subject], err = t.trimLog(ctx, stream, subject, readersOf(subject, consumers)); err != nil {
 			return err
 		}
 	}
@@ -243,9 +250,10 @@ func (s *shard) trimOnce(ctx context.Context) error {
 
 // trimLog removes a log's acked records. A record must show as acked in two consecutive calls, so that one wrong response during an
 // election cannot lose it.
-func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
-	t, state := &s.trim, &stream.State
-	busy, usual, _ := s.b.trimPauses()
+func (t *trimmer) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
+	s := t.shard
+	state := &stream.State
+	busy, usual, _ := s.b.config.trimPauses()
 	pause, minAge := usual, 3*usual
 	size := state.Subjects[subject] * (state.Bytes / max(state.Msgs, 1))
 	if size >= largeLog || s.b.maxBytes > 0 && int64(state.Bytes) > s.b.maxBytes/4 {
@@ -273,10 +281,10 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 			return now, nil
 		}
 		now.floor = min(now.floor, startOf(readers[own])-1)
-		if err := s.rescue(ctx, &now, readers[own], state.Subjects[subject]); err != nil {
+		if err := t.rescue(ctx, &now, readers[own], state.Subjects[subject]); err != nil {
 			return now, err
 		}
-	case s.deposeForgetful(ctx, readers):
+	case t.deposeForgetful(ctx, readers):
 		now.floor = 0 // the ack floor may be wrong, so purge nothing until two more passes have read it
 		return now, nil
 	}

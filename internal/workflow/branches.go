@@ -4,6 +4,9 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 type forTask struct {
@@ -39,7 +42,7 @@ func (c *compiler) branchesOf(n node) (end func()) {
 			return
 		}
 		c.program.unrepeatableBranch = true
-		if object(c.root.get("document").get("metadata").get(ownPrefix + "channel").data)["durability"] == "start" {
+		if values.Object(c.root.get("document").get("metadata").get(ownPrefix + "channel").data)["durability"] == "start" {
 			n.problem("has a task with %s: \"false\", which cannot run beside others with durability: start; move that task out, or leave durability out", repeatableKey)
 		}
 	}
@@ -63,12 +66,12 @@ func (t forTask) resume(at *activation) (*value, error) {
 			return nil, err
 		}
 		if _, isList := in.data.([]any); !isList {
-			return nil, expressionError("for.in is %s, want a list", kindOf(in.data))
+			return nil, faults.ExpressionError("for.in is %s, want a list", values.KindOf(in.data))
 		}
 		f.Items = in
 		at.chose(LoopBegins, false)
 	}
-	rounds := len(items(f.Items.data))
+	rounds := len(values.Items(f.Items.data))
 	if t.parallel > 0 {
 		return t.resumeAtOnce(at, rounds)
 	}
@@ -190,9 +193,9 @@ func (t forkTask) firstSuccess(at *activation) (*value, error) {
 		}
 		output, err := at.runList(t.branches[i], branch, competing)
 		hasRival := slices.ContainsFunc(branches, func(other *frame) bool { return other != branch && !other.Lost })
-		if fault := catchable(err); fault != nil && hasRival {
+		if fault := faults.Catchable(err); fault != nil && hasRival {
 			if at.Lost != nil {
-				at.Lost(fault.task, fault)
+				at.Lost(fault.Task, fault)
 			}
 			*branch = frame{Round: i, Raw: at.frame.Input, Lost: true}
 		} else if !errors.Is(err, errWaiting) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // LimitKey is the metadata key that sets a call's Limit.
@@ -36,7 +38,7 @@ func (c *compiler) limit(n node) *Limit {
 		name.problem("want a name of up to 63 letters, digits, '-', '_' and '.'")
 	}
 	if given := n.get("rate"); given.given {
-		text, _ := scalarText(given.data)
+		text, _ := values.ScalarText(given.data)
 		var err error
 		if l.Rate, err = notation.ParseRate(text); err != nil {
 			given.problem("want calls in a second, minute or hour, such as 20/s, 30/m or 100/h")
@@ -51,7 +53,7 @@ func LimitsIn(text string) (all []Limit) {
 		var fields map[string]any
 		_ = json.NewDecoder(strings.NewReader(rest)).Decode(&fields) // on error the name stays empty, and the match is skipped
 		field := func(name string) string {
-			text, _ := scalarText(fields[name])
+			text, _ := values.ScalarText(fields[name])
 			return text
 		}
 		if l := (Limit{Name: field("name")}); l.Name != "" {
@@ -71,12 +73,12 @@ func (at *activation) limitKey() (string, error) {
 		return "", nil
 	}
 	data, err := at.fill(l.by, at.frame.Input)
-	if at.meter.made = 0; err != nil { // the result is temporary, so do not count it as the run's memory
+	if at.meter.Made = 0; err != nil { // the result is temporary, so do not count it as the run's memory
 		return "", err
 	}
-	text, isScalar := scalarText(data)
+	text, isScalar := values.ScalarText(data)
 	if !isScalar && data != nil {
-		return "", expressionError("the key of the limit %s is %s, want a text or a number", l.Name, kindOf(data))
+		return "", faults.ExpressionError("the key of the limit %s is %s, want a text or a number", l.Name, values.KindOf(data))
 	}
 	if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
 		text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // 1042.0 and 1042 are the same key

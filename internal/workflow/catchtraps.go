@@ -2,10 +2,14 @@ package workflow
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // catchTraps finds catch clauses that are valid but probably do not do what their author intended.
@@ -38,9 +42,9 @@ func trialOf(p *Program) *Run {
 	const steps, bytes = 50_000, 1 << 20
 	empty := &value{data: map[string]any{}}
 	r := &Run{program: p, state: state{Context: empty, Root: &frame{Raw: empty, Input: empty}}}
-	r.meter = meter{Context: context.Background(), clock: func() time.Time { return time.Time{} }}
-	r.meter.begin("a trial", steps)
-	r.meter.bytes = operationBytes - bytes
+	r.meter = jq.Meter{Meter: meter.New(func() time.Time { return time.Time{} }, nil)}
+	r.meter.Begin("a trial", steps)
+	r.meter.Bytes = meter.OperationBytes - bytes
 	return r
 }
 
@@ -51,7 +55,7 @@ func (c *catchTraps) warn(try tryTask, format string, args ...any) {
 
 // meets reports whether a "when" / "exceptWhen" condition accepts the given error. It returns false if the evaluation fails.
 func (c *catchTraps) meets(t *task, try tryTask, cond condition, fault *Error) bool {
-	at := &activation{Run: c.trial, task: t, frame: c.trial.state.Root, scope: scope{}.with(try.as, fault.data())}
+	at := &activation{Run: c.trial, task: t, frame: c.trial.state.Root, scope: scope{}.with(try.as, errorData(fault))}
 	is := func(e *expression, want bool) bool {
 		if e == nil {
 			return true
@@ -63,7 +67,7 @@ func (c *catchTraps) meets(t *task, try tryTask, cond condition, fault *Error) b
 }
 
 func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
-	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
+	return try.filter.Matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
 // exposedCall finds a call inside t that is not protected against a brief outage: a single 503 would fail t. It returns nil if there is
@@ -80,7 +84,7 @@ func (c *catchTraps) exposedCall(t *task) *task {
 	}
 	switch b := t.body.(type) {
 	case effectBody:
-		if object(t.definition)["call"] != nil {
+		if values.Object(t.definition)["call"] != nil {
 			exposed = t
 		}
 	case forkTask:
@@ -106,7 +110,7 @@ func (c *catchTraps) exposedCall(t *task) *task {
 // first call may have taken effect.
 func (c *catchTraps) checkRepeats(t *task, try tryTask) {
 	retries := func(fault *Error) bool { return c.takes(t, try, fault) && c.meets(t, try, try.retry.condition, fault) }
-	unclear := []*Error{(&Outcome{Status: 500}).fault(), (&Outcome{Status: 503}).fault(), timeoutError("no answer")}
+	unclear := []*Error{(&Outcome{Status: 500}).fault(), (&Outcome{Status: 503}).fault(), faults.TimeoutError("no answer")}
 	if try.retry == nil || try.retry.retries == 0 || !slices.ContainsFunc(unclear, retries) {
 		return
 	}
@@ -139,7 +143,7 @@ func (c *catchTraps) checkRepeats(t *task, try tryTask) {
 
 // checkMistakes warns about a catch that matches both a server's 400 response and a jq error. It would hide bugs in jq expressions.
 func (c *catchTraps) checkMistakes(t *task, try tryTask) {
-	if !try.computes || !c.takes(t, try, expressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
+	if !try.computes || !c.takes(t, try, faults.ExpressionError("a mistake")) || !c.takes(t, try, (&Outcome{Status: 400}).fault()) {
 		return
 	}
 	const trap = "would take a mistake in jq for a failure of the work: "
@@ -162,8 +166,8 @@ func (c *catchTraps) checkFields(t *task, try tryTask, origins map[string]*task)
 		if e == nil {
 			continue
 		}
-		use := fieldsIn(e.text, true)
-		if at := slices.IndexFunc(use.dot, func(name string) bool { return slices.Contains(errorFields, name) }); at >= 0 && !slices.Contains(e.variables, try.as) {
+		use := fieldsIn(e.Text, true)
+		if at := slices.IndexFunc(use.dot, func(name string) bool { return slices.Contains(errorFields, name) }); at >= 0 && !slices.Contains(e.Variables, try.as) {
 			c.warn(try, "its %s reads .%s of the try's input, where other runtimes read the error's: write %s.%[2]s, or $input.%[2]s for the input",
 				[]string{"when", "exceptWhen", "retry.when", "retry.exceptWhen"}[i], use.dot[at], try.as)
 		} else {

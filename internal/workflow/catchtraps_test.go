@@ -3,6 +3,8 @@ package workflow
 import (
 	"strings"
 	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 func TestTheTrapsOfCatchesAreNamed(t *testing.T) {
@@ -32,7 +34,7 @@ func TestTheTrapsOfCatchesAreNamed(t *testing.T) {
 		{try("metadata: {sidestep.dev/repeatable: 'false'}, "+call, "retry: {when: $error.status == 429}"), ""},
 		{try(pays, ""), noJQ},
 		{try(pays, "errors: {with: {status: 400}}"), noJQ},
-		{try(pays, "errors: {with: {type: '"+standardTypes+"expression'}}"), ""},
+		{try(pays, "errors: {with: {type: '"+faults.StandardTypes+"expression'}}"), ""},
 		{try(pays, noJQ), ""},
 		{refund("if: .payment, " + call), "export: {as: '$context + {payment}'} and read $context.payment"},
 		{refund("call: http, with: {method: post, endpoint: 'http://a/{payment}'}"), "reads .payment"},

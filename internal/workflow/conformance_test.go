@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // specification returns files of a clone of the Open Workflow Specification: see "make test-workflows".
@@ -160,12 +162,12 @@ func (s *scenario) json(text string) string {
 	if err := yaml.Unmarshal([]byte(text), &n); err != nil {
 		s.Fatal(err)
 	}
-	return string(encode((&yamlReader{remaining: MaxData}).read(&n, "", 0)))
+	return string(values.Encode((&values.YAMLReader{Remaining: MaxData}).Read(&n, "", 0)))
 }
 
 func (s *scenario) property(path string) any {
-	output, _ := decode(s.step.Output)
-	return follow(output, "#/"+strings.ReplaceAll(path, ".", "/"))
+	output, _ := values.Decode(s.step.Output)
+	return values.Follow(output, "#/"+strings.ReplaceAll(path, ".", "/"))
 }
 
 func (s *scenario) do(sentence, attached string) {
@@ -189,15 +191,15 @@ func (s *scenario) do(sentence, attached string) {
 	case form == "the workflow should fault":
 		want(s.step.Fault != nil)
 	case form == "the workflow should fault with error:":
-		want(s.step.Fault != nil && string(encode(s.step.Fault.data())) == s.json(attached))
+		want(s.step.Fault != nil && string(values.Encode(errorData(s.step.Fault))) == s.json(attached))
 	case strings.HasPrefix(form, "the workflow output should have properties X"):
 		for _, name := range names {
 			want(s.property(name[1]) != nil)
 		}
 	case form == "the workflow output should have a X property with value:":
-		want(string(encode(s.property(names[0][1]))) == s.json(attached))
+		want(string(values.Encode(s.property(names[0][1]))) == s.json(attached))
 	case strings.HasPrefix(form, "the workflow output should have a X property containing "):
-		want(strconv.Itoa(len(items(s.property(names[0][1])))) == words[len(words)-2])
+		want(strconv.Itoa(len(values.Items(s.property(names[0][1])))) == words[len(words)-2])
 	case form == words[0]+" should run first":
 		want(slices.Index(s.tasks, words[0]) == 0)
 	case form == words[0]+" should run last":

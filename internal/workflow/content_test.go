@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
 )
 
 func TestTheContentTypeDecidesTheFormOfAnAnswer(t *testing.T) {
@@ -90,9 +92,9 @@ func TestATextIsSentInTheCharsetThatItDeclares(t *testing.T) {
 		{"application/json; charset=us-ascii", `"ö"`, `]"\u00f6"`},
 		{"text/plain; charset=unheard", `"ö"`, "the charset unheard is unknown: declare UTF-8"},
 		{"text/plain; charset=iso-2022-kr", `"한"`, "the charset iso-2022-kr is unknown: declare UTF-8"},
-		{formType + "; charset=iso-8859-1", `{"ä": ["ö", "o"]}`, "]%E4=%F6&%E4=o"},
-		{formType + "; charset=iso-8859-1", `{a: "€"}`, "a letter that the charset iso-8859-1 lacks: declare UTF-8"},
-		{formType, `{a: "ö"}`, "]a=%C3%B6"},
+		{requests.FormType + "; charset=iso-8859-1", `{"ä": ["ö", "o"]}`, "]%E4=%F6&%E4=o"},
+		{requests.FormType + "; charset=iso-8859-1", `{a: "€"}`, "a letter that the charset iso-8859-1 lacks: declare UTF-8"},
+		{requests.FormType, `{a: "ö"}`, "]a=%C3%B6"},
 	} {
 		task := fmt.Sprintf(`call: http, with: {method: put, endpoint: "http://a", headers: {content-type: %q}, body: '${ %s }'}`, c[0], c[1])
 		if got := sentBy(mustParse(t, header+"do: [a: {"+task+"}]"), false)[0]; !strings.HasSuffix(got, c[2]) {

@@ -4,6 +4,9 @@ import (
 	"cmp"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 type doTask struct{ tasks list }
@@ -72,16 +75,16 @@ func (t raiseTask) resume(at *activation) (*value, error) {
 	}
 	fields, _ := v.data.(map[string]any)
 	text := func(name string) string {
-		s, isScalar := scalarText(fields[name])
+		s, isScalar := values.ScalarText(fields[name])
 		if !isScalar && fields[name] != nil {
-			s = string(encode(fields[name]))
+			s = string(values.Encode(fields[name]))
 		}
-		return shorten(s)
+		return faults.Shorten(s)
 	}
-	number, _ := decode([]byte(text("status")))
+	number, _ := values.Decode([]byte(text("status")))
 	status, _ := gojq.ToInt(number)
 	return nil, &Error{
-		Type: text("type"), Status: cmp.Or(status, 500), Title: text("title"), Detail: text("detail"), Instance: text("instance"), raised: true,
+		Type: text("type"), Status: cmp.Or(status, 500), Title: text("title"), Detail: text("detail"), Instance: text("instance"), FromRaise: true,
 	}
 }
 

@@ -3,9 +3,10 @@ package workflow
 import (
 	"strings"
 	"time"
-	_ "time/tzdata" // the release images and Windows have no files of time zones
 
 	"github.com/robfig/cron/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // crontab is a parsed schedule.cron.
@@ -32,7 +33,7 @@ func (c *compiler) cron(n node) *crontab {
 	case err != nil && strings.Contains(err.Error(), "bad location"):
 		n.problem("want a known time zone, such as TZ=Europe/Rome, got %.40s", fields[0])
 	case err != nil:
-		n.problem("want five fields, such as '0 3 * * *': %s", shorten(err.Error()))
+		n.problem("want five fields, such as '0 3 * * *': %s", faults.Shorten(err.Error()))
 	case strings.Contains(spec, "@every"):
 		n.problem("use schedule.every")
 	case s.Next(time.Unix(0, 0)).IsZero():

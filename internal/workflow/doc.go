@@ -16,34 +16,35 @@
 //
 // # Where to look
 //
-//	yaml.go, node.go        read a file, and report mistakes with their lines
+//	node.go                 reads a field, and reports mistakes with their lines
 //	program.go, task.go     compile the document, and the fields that all tasks have
-//	run.go, state.go        advance, save and restore a run; exact.go keeps the values that JSON would change
+//	run.go, state.go        advance, save and restore a run
 //	tape.go, replay.go      record a run's inputs, and replay the run from that recording
 //	control.go              the tasks do, set, switch, raise and wait, and function calls
 //	branches.go, try.go     the tasks for, fork and try
 //	effect.go               the tasks that need I/O: http.go, openapi.go, events.go
-//	content.go              decodes a body by content type and charset; form.go and multipart.go write forms and uploads
+//	content.go              decodes a body by content type and charset
 //	references.go           data that a run passes on unread
-//	openapirequest.go       builds an OpenAPI request: openapistyles.go, openapibody.go, openapireferences.go, openapisecrets.go
-//	errors.go, refusal.go   error types, and the parts of a failed response that a catch can read
+//	refusal.go              the parts of a failed response that a catch can read
 //	hosts.go                where a request may go; env.go: the values that differ between installations
 //	unsure.go               calls with an unknown outcome; attempts.go: the retry state of a call
 //	retries.go              which failures are retried, and which go to a catch; calltime.go: the timeout of a call
-//	catchtraps.go           warnings about suspicious catches, with fields.go
+//	catchtraps.go           warnings about suspicious catches, with fields.go and errors.go
 //	outline.go              task paths, and a definition's outline for display
 //	secrets.go              adds secrets as a request is sent (login.go, oauth.go, secreturl.go); mask.go hides them in responses
 //	labels.go               labels, by which users search for runs
 //	newest.go               migrates a faulted or waiting run to another definition
 //	waits.go, listen.go     wait for callbacks and for events
-//	expression.go           evaluates jq expressions and templates; fieldpath.go evaluates paths such as .a.b without jq
-//	schema.go               compiles a JSON Schema; validation.go checks data against it
-//	loading.go, pattern.go  limits on compilation, and the cost of regular expressions
-//	memory.go               estimates the memory that data uses
-//	ledger.go, sharing.go   the size of a run, in which shared parts count once
-//	limits.go, meter.go     a run's resource limits, and when it yields the CPU
-//	jqguard.go              enforces those limits in jq, with jqbuiltins.go and jqcost.go
-//	jqlists.go              speeds up jq on large data, with jqregexp.go and jqshortcuts.go
+//	expression.go           templates, and the variables of expressions; schema.go: the schemas of a definition
+//	ledger.go, memory.go    the size of a run, in which shared parts count once, and its memory
+//	limits.go               the limits of a definition and of a run
+//
+// The packages in internal/ know nothing of tasks. From the lowest layer up:
+//
+//	faults                  errors and problems
+//	values, meter           JSON data and its size; the limits of CPU work and memory
+//	regexps, requests       regular expressions; HTTP requests
+//	jq, validation, openapi jq, JSON Schema and OpenAPI
 //
 // docs/workflows.md has the rules that we follow where the specification is unclear.
 package workflow

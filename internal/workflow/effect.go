@@ -6,6 +6,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Effect is I/O that the caller must perform for a run: sending either a Request or an Event. Once it has started, its fields are
@@ -44,7 +48,7 @@ type Effect struct {
 	// Keeps is set if the response body must be stored as a file. A successful Outcome then has a File instead of Data.
 	Keeps bool
 
-	files    fileSet
+	files    requests.FileSet
 	number   int // this effect's index in the most recent Step.Effects
 	frame    *frame
 	task     effectTask
@@ -104,7 +108,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if f.LimitKey, err = at.limitKey(); err != nil {
 			return nil, err
 		}
-		at.meter.usedNow = false
+		at.meter.UsedNow = false
 		arguments, err := b.task.arguments(at)
 		if err != nil {
 			return nil, err
@@ -112,7 +116,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if f.Arguments, err = at.keep(arguments, "the call"); err != nil {
 			return nil, err
 		}
-		if at.detach(f.Arguments); at.meter.usedNow {
+		if at.detach(f.Arguments); at.meter.UsedNow {
 			f.Dated = momentOf(at.now)
 		}
 	}
@@ -129,7 +133,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {
 			e.Key += "#" + strconv.Itoa(f.Asked)
 		}
-		if err := b.task.describe(e, object(f.Arguments.data)); err != nil {
+		if err := b.task.describe(e, values.Object(f.Arguments.data)); err != nil {
 			return nil, err
 		}
 		if e.File != nil && at.FileStore != nil && at.FileStore.StoresEvents(e.Target) {
@@ -143,11 +147,6 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	}
 	at.step.Effects = append(at.step.Effects, f.effect)
 	return nil, at.wait()
-}
-
-func object(data any) map[string]any {
-	members, _ := data.(map[string]any)
-	return members
 }
 
 // Deliver completes e with the outcome o. The next Advance resumes the task.
@@ -169,7 +168,7 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 		err = r.addFile(&o.Message, e.Key)
 	}
 	if err == nil {
-		data, err = e.task.result(object(f.Arguments.data), &o)
+		data, err = e.task.result(values.Object(f.Arguments.data), &o)
 	}
 	if err == nil && e.Detached {
 		f.Result = f.Input
@@ -194,9 +193,9 @@ func (o *Outcome) failure() error {
 	case o.Err == nil || errors.As(o.Err, &fault):
 		return o.Err
 	case o.TimedOut:
-		return timeoutError("%v", o.Err)
+		return faults.TimeoutError("%v", o.Err)
 	}
-	return newError(standardTypes+"communication", 503, "No answer", "%v", o.Err)
+	return faults.New(faults.StandardTypes+"communication", 503, "No answer", "%v", o.Err)
 }
 
 func (m *Message) raw() any { return base64.StdEncoding.EncodeToString(m.Data) }

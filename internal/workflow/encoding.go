@@ -3,6 +3,8 @@ package workflow
 import (
 	"regexp"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // compression matches compression schemes in a Content-Encoding. Some servers put other values there, such as "utf-8".
@@ -16,5 +18,5 @@ func IsOtherCompression(coding string) bool {
 // EncodingError returns the error for data that cannot be decompressed. Such data is rejected, because a run would otherwise
 // forward the compressed bytes without their Content-Encoding header.
 func EncodingError(coding string) *Error {
-	return validationError("the data has the content encoding %.40q, and cannot be inflated: have it sent uncompressed, or whole in gzip", coding)
+	return faults.ValidationError("the data has the content encoding %.40q, and cannot be inflated: have it sent uncompressed, or whole in gzip", coding)
 }

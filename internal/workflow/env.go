@@ -9,6 +9,11 @@ import (
 	"strings"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // EnvKey is the key in document.metadata that holds the values of $env. Overrides are written into the definition, so a run keeps
@@ -23,36 +28,36 @@ func HasEnv(text string) bool { return strings.Contains(text, `"`+EnvKey+`":`) }
 
 // overrideEnv applies overrides to the $env values that the definition declares. Numbers and booleans keep their types.
 func overrideEnv(definition any, overrides map[string]string, lines map[string]int) (problems Problems) {
-	env := object(object(object(object(definition)["document"])["metadata"])[EnvKey])
+	env := values.Object(values.Object(values.Object(values.Object(definition)["document"])["metadata"])[EnvKey])
 	for name, usual := range env {
 		text, given := overrides[name]
-		if !given || isContainer(usual) {
+		if !given || values.IsContainer(usual) {
 			continue
 		}
 		env[name] = text
 		if _, isText := usual.(string); isText || usual == nil {
 			continue
 		}
-		if env[name], _ = decode([]byte(text)); reflect.TypeOf(env[name]) != reflect.TypeOf(usual) {
+		if env[name], _ = values.Decode([]byte(text)); reflect.TypeOf(env[name]) != reflect.TypeOf(usual) {
 			field := "document.metadata." + EnvKey + "." + name
 			problems = append(problems, Problem{
-				Line: lines[field], Field: field, Message: "is " + kindOf(usual) + ", and cannot be overridden by " + shorten(string(encode(text))),
+				Line: lines[field], Field: field, Message: "is " + values.KindOf(usual) + ", and cannot be overridden by " + faults.Shorten(string(values.Encode(text))),
 			})
 		}
 	}
-	return problems.distinct()
+	return problems.Distinct()
 }
 
 func (c *compiler) declareEnv(n node) {
-	c.program.Env = object(n.data)
+	c.program.Env = values.Object(n.data)
 	for name, entry := range n.members() {
-		switch text, isScalar := scalarText(entry.data); {
+		switch text, isScalar := values.ScalarText(entry.data); {
 		case !variableName.MatchString(name):
 			entry.problem("want a name of letters, digits and '_'")
 		case entry.data == nil:
 			entry.problem("has no value: give it one with --env %s=VALUE, in spec.env of its SidestepWorkflow, or in env of a test", name)
 		case !isScalar:
-			entry.problem("want a text, a number or a boolean, got %s", kindOf(entry.data))
+			entry.problem("want a text, a number or a boolean, got %s", values.KindOf(entry.data))
 		case isExpression(text):
 			entry.problem("want a value, and no expression")
 		default:
@@ -75,8 +80,8 @@ func (c *compiler) withEnvSpeltOut(text string) string {
 	}
 	return joinedStrings.ReplaceAllString(envMention.ReplaceAllStringFunc(text, func(mention string) string {
 		found := envMention.FindStringSubmatch(mention)
-		value, _ := scalarText(c.program.Env[found[1]+found[2]])
-		if c.spend(cost{steps: len(value)}); found[1] != "" {
+		value, _ := values.ScalarText(c.program.Env[found[1]+found[2]])
+		if c.Spend(meter.Cost{Steps: len(value)}); found[1] != "" {
 			return value
 		}
 		return `"` + value + `"`
@@ -88,7 +93,7 @@ var leadingEnv = regexp.MustCompile(`^\$env\.(\w+)\s*(?:$|\+)|^"\\\(\s*\$env\.(\
 
 // envAtStart checks whether the expression at n starts with a declared $env.NAME. It returns the expression and NAME, or "", "".
 func (c *compiler) envAtStart(n node) (text, name string) {
-	text, wrapped := unwrap(textOf(n.data))
+	text, wrapped := unwrap(values.TextOf(n.data))
 	found := leadingEnv.FindStringSubmatch(text)
 	if !wrapped || found == nil || slices.Contains(c.variables, envVariable) || c.program.Env[found[1]+found[2]] == nil {
 		return "", ""
@@ -107,7 +112,7 @@ func (c *compiler) checkEnvAsDuration(n node) {
 func (c *compiler) checkEnvAsURL(n node) {
 	if text, name := c.envAtStart(n); name != "" {
 		if start := strings.ToLower(c.withEnvSpeltOut(text)); !strings.HasPrefix(start, `"http://`) && !strings.HasPrefix(start, `"https://`) {
-			c.envTrap(n, name, "want a URL that begins with http:// or https://, got "+string(encode(c.program.Env[name])))
+			c.envTrap(n, name, "want a URL that begins with http:// or https://, got "+string(values.Encode(c.program.Env[name])))
 		}
 	}
 }
@@ -115,29 +120,29 @@ func (c *compiler) checkEnvAsURL(n node) {
 // envTrap warns that a $env value would make a task fail. It is only a warning, because the workflow may skip the task when $env has that
 // value.
 func (c *compiler) envTrap(n node, name, why string) {
-	if trap := n.place(shorten("will fail with this value of $env." + name + ": " + why)); !slices.Contains(c.program.EnvTraps, trap) {
+	if trap := n.place(faults.Shorten("will fail with this value of $env." + name + ": " + why)); !slices.Contains(c.program.EnvTraps, trap) {
 		c.program.EnvTraps = append(c.program.EnvTraps, trap)
 	}
 }
 
 // checkEnv reports a problem for each $env.NAME that e reads but the document does not declare.
 func (c *compiler) checkEnv(n node, e *expression) {
-	if !slices.Contains(e.variables, envVariable) || slices.Contains(c.variables, envVariable) || slices.Contains(c.variables, anyVariable) {
+	if !slices.Contains(e.Variables, envVariable) || slices.Contains(c.variables, envVariable) || slices.Contains(c.variables, jq.AnyVariable) {
 		return
 	}
-	c.spend(cost{steps: 100 + 4*len(e.text)})
-	query, _ := gojq.Parse(e.text) // cannot fail: the same text has already compiled
+	c.Spend(meter.Cost{Steps: 100 + 4*len(e.Text)})
+	query, _ := gojq.Parse(e.Text) // cannot fail: the same text has already compiled
 	names, isOwn := envNamesIn(query)
 	for _, name := range names {
 		if _, declared := c.program.Env[name]; !declared && !isOwn {
-			n.problem("$env has no %.40q: add it to %s in document.metadata%s", name, EnvKey, hint(name, slices.Sorted(maps.Keys(c.program.Env))))
+			n.problem("$env has no %.40q: add it to %s in document.metadata%s", name, EnvKey, faults.Hint(name, slices.Sorted(maps.Keys(c.program.Env))))
 		}
 	}
 }
 
 // envNamesIn returns the fields of $env that query reads, and whether query binds its own variable named $env.
 func envNamesIn(query *gojq.Query) (names []string, isOwn bool) {
-	eachNode(reflect.ValueOf(query), func(node any) {
+	jq.EachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {
 		case *gojq.Pattern:
 			isOwn = isOwn || n.Name == envVariable

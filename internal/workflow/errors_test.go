@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // declined returns a 402 response of size bytes. It ends with the word "card", so a test can tell whether the body was truncated.
@@ -44,7 +46,7 @@ func TestSendersSeeOnlyTheBeginningOfARefusal(t *testing.T) {
 		if !step.Fault.Raised() {
 			reported += string(r.Save()) // check the saved run too, because it ends up in a dead letter
 		}
-		if len(step.Fault.Detail) != maxDetail || strings.Contains(reported, "card") || strings.Contains(reported, "retry-after") {
+		if len(step.Fault.Detail) != faults.MaxDetail || strings.Contains(reported, "card") || strings.Contains(reported, "retry-after") {
 			t.Errorf("%s: got %s", task, reported)
 		}
 	}
@@ -104,7 +106,7 @@ func TestErrorsMatchByTheSpecificationsTypeAndByTheFormerOne(t *testing.T) {
 		w := world{saves: true, perform: func(*Effect) Outcome { return Outcome{Err: c.err} }}
 		catch := "errors: {with: {type: https://serverlessworkflow.io/spec/1.0.0/errors/" + c.filter + "}}, do: [c: {set: $error.type}]"
 		step, _ := w.start(mustParse(t, header+"do: ["+catching(catch)+"]"), "")
-		if got := strings.TrimPrefix(strings.Trim(string(step.Output), `"`), standardTypes); got != c.want {
+		if got := strings.TrimPrefix(strings.Trim(string(step.Output), `"`), faults.StandardTypes); got != c.want {
 			t.Errorf("%+v: got %s", c, describe(step))
 		}
 	}
@@ -114,11 +116,11 @@ func TestAComparisonWithTheOtherDomainIsNoted(t *testing.T) {
 	t.Parallel()
 	const other = `"https://serverlessworkflow.io/spec/1.0.0/errors/timeout"`
 	for catch, want := range map[string]string{
-		"when: '$error.type == " + other + "'":                                    "catch.when",
-		"as: e, retry: {exceptWhen: '$e | .type | IN(" + other + ")'}":            "catch.retry.exceptWhen",
-		`do: [c: {if: '$error["type"] != ` + other + "', set: '1'}]":              "catch.do[0].c.if",
-		"when: '$error.type | IN(" + other + `, "` + standardTypes + `timeout")'`: "[]",
-		"do: [c: {set: '{type: " + other + "}'}]":                                 "[]",
+		"when: '$error.type == " + other + "'":                                           "catch.when",
+		"as: e, retry: {exceptWhen: '$e | .type | IN(" + other + ")'}":                   "catch.retry.exceptWhen",
+		`do: [c: {if: '$error["type"] != ` + other + "', set: '1'}]":                     "catch.do[0].c.if",
+		"when: '$error.type | IN(" + other + `, "` + faults.StandardTypes + `timeout")'`: "[]",
+		"do: [c: {set: '{type: " + other + "}'}]":                                        "[]",
 	} {
 		if got := fmt.Sprint(mustParse(t, header+"do: ["+catching(catch)+"]").ErrorComparisons); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", catch, got, want)

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // eventTask implements the tasks that send an event: "emit", "call: event" and "run: workflow". The last two can return a reply.
@@ -60,7 +63,7 @@ func (c *compiler) runTask(n node) body {
 		name.problem("is empty")
 	}
 	c.program.Flows = append(c.program.Flows, name.place(t.target))
-	version, _ := scalarText(inner.get("version").data)
+	version, _ := values.ScalarText(inner.get("version").data)
 	c.program.FlowVersions = append(c.program.FlowVersions, inner.get("version").place(version))
 	return effectBody{t}
 }
@@ -72,7 +75,7 @@ func (p *Program) OtherVersions(deployed func(name string) string) (all []Place)
 	for i, asked := range p.FlowVersions {
 		name := p.Flows[i].Name
 		if _, known := versions[name]; !known {
-			definition, _ := decode([]byte(deployed(name))) // ignore the error: a missing workflow simply gets the version ""
+			definition, _ := values.Decode([]byte(deployed(name))) // ignore the error: a missing workflow simply gets the version ""
 			versions[name] = (&Program{definition: definition}).Version()
 		}
 		if is := versions[name]; is != "" && asked.Name != is && asked.Name != "" && asked.Name != "latest" {
@@ -90,7 +93,7 @@ func (c *compiler) attributes(n node) template {
 	for name, attribute := range n.members() {
 		if !attributeName.MatchString(name) {
 			attribute.problem("the name of an attribute has only lower-case letters and digits")
-		} else if name != "data" && isContainer(attribute.data) {
+		} else if name != "data" && values.IsContainer(attribute.data) {
 			attribute.problem("want a text, a number or a boolean; other values belong under data")
 		}
 	}
@@ -110,9 +113,9 @@ func (t eventTask) arguments(at *activation) (map[string]any, error) {
 	if t.target != "" {
 		event["data"] = at.frame.Input.data
 	}
-	maps.Copy(event, object(given))
-	if data := event["data"]; at.mayHaveFiles() && isReference(data) && object(given)["datacontenttype"] == nil {
-		f, err := at.filesOf(data, 0).find(data)
+	maps.Copy(event, values.Object(given))
+	if data := event["data"]; at.mayHaveFiles() && requests.IsReference(data) && values.Object(given)["datacontenttype"] == nil {
+		f, err := at.filesOf(data, 0).Find(data)
 		if err != nil {
 			return nil, err
 		}
@@ -128,7 +131,7 @@ func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 	}
 	contentType, _ := event["datacontenttype"].(string)
 	if text, isString := event["data"].(string); isString && contentType != "" && !IsJSON(contentType) {
-		data, err := inCharset(contentType, []byte(text))
+		data, err := requests.InCharset(contentType, []byte(text))
 		if err != nil {
 			return err
 		}
@@ -139,9 +142,9 @@ func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 		}
 	}
 	e.Target, e.Detached = t.target, t.detached
-	e.Event, err = encodeWhole(event, "the event")
-	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // escape non-ASCII, which the receiver would misread in that charset
-		e.Event = inASCII(e.Event)
+	e.Event, err = values.EncodeWhole(event, "the event")
+	if IsJSON(contentType) && !requests.IsUTF8(requests.CharsetOf(contentType)) { // escape non-ASCII, which the receiver would misread in that charset
+		e.Event = requests.InASCII(e.Event)
 	}
 	return err
 }

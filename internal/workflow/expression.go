@@ -2,14 +2,18 @@ package workflow
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/itchyny/gojq"
-
 	"github.com/sidestep-dev/sidestep/internal/base/version"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // template is a value in a workflow definition that may contain expressions.
@@ -30,18 +34,11 @@ type member struct {
 
 // expression is a compiled jq program.
 type expression struct {
-	text      string
-	path      fieldPath
-	code      *gojq.Code
-	shortened *gojq.Code // optimized variant of code (see jqshortcuts.go), or nil
-	variables []string   // names of the variables to pass to code, in order
-	secrets   []string   // names of the secrets that the expression reads
+	jq.Expression
+	secrets []string // names of the secrets that the expression reads
 }
 
 var standardVariables = []string{"$context", "$input", "$output", "$task", "$workflow", "$runtime", secretsVariable}
-
-// anyVariable is a wildcard: while it is in compiler.variables, every variable name is accepted.
-const anyVariable = "*"
 
 var innerExpression = regexp.MustCompile(`\$\{\s*[.$]`)
 
@@ -75,13 +72,13 @@ func (c *compiler) template(n node) template {
 	var t template
 	switch data := n.data.(type) {
 	case string:
-		if c.spend(cost{steps: len(data) / 32}); isExpression(data) {
+		if c.Spend(meter.Cost{Steps: len(data) / 32}); isExpression(data) {
 			return c.expression(n)
 		}
 		if strings.HasPrefix(data, "${") && !strings.Contains(data, "}") {
 			n.problem("the expression has no closing brace; put quotes around one that has ' #' or a comma in it")
 		} else if innerExpression.MatchString(data) {
-			c.spend(cost{bytes: 128 + len(n.field)})
+			c.Spend(meter.Cost{Bytes: 128 + len(n.field)})
 			c.program.Literals = append(c.program.Literals, n.place(""))
 		}
 		c.checkBraces(n, data)
@@ -101,7 +98,7 @@ func (c *compiler) template(n node) template {
 	if n.given && !computed {
 		return literal{n.data}
 	}
-	c.spend(cost{bytes: 96 * (len(items(n.data)) + len(object(n.data)))})
+	c.Spend(meter.Cost{Bytes: 96 * (len(values.Items(n.data)) + len(values.Object(n.data)))})
 	return t
 }
 
@@ -115,24 +112,24 @@ func (c *compiler) expressionOrTemplate(n node) template {
 
 // expression compiles jq, with or without ${ }. It returns nil for a field that is left out.
 func (c *compiler) expression(n node) *expression {
-	text, isScalar := scalarText(n.data) // accept any scalar, because YAML parses "if: true" as a boolean
+	text, isScalar := values.ScalarText(n.data) // accept any scalar, because YAML parses "if: true" as a boolean
 	if !isScalar {
 		as[string](n, "an expression")
 		return nil
 	}
 	c.computed++
 	e := new(expression)
-	e.text, _ = unwrap(text)
+	e.Text, _ = unwrap(text)
 	c.at = n.place("")
 	switch err := c.compileOnce(e); {
 	case err == nil:
-		e.path, e.secrets = fieldPathOf(e.text), c.secretsOf(n, e)
-		c.checkErrorDomain(n, e.text)
+		e.secrets = c.secretsOf(n, e)
+		c.checkErrorDomain(n, e.Text)
 		c.checkEnv(n, e)
-	case innerExpression.MatchString(e.text):
+	case innerExpression.MatchString(e.Text):
 		n.problem("%s", WholeValue)
-	case dashedSecret.MatchString(e.text):
-		n.problem("jq takes '-' for a minus: write $secrets[%q]", dashedSecret.FindStringSubmatch(e.text)[1])
+	case dashedSecret.MatchString(e.Text):
+		n.problem("jq takes '-' for a minus: write $secrets[%q]", dashedSecret.FindStringSubmatch(e.Text)[1])
 	default:
 		n.problem("%v", err)
 	}
@@ -142,25 +139,41 @@ func (c *compiler) expression(n node) *expression {
 // compileOnce compiles e, reusing the code of an identical expression if there is one.
 func (c *compiler) compileOnce(e *expression) error {
 	const ownBytes = 128
-	name := [2]string{e.text, strings.Join(c.variables, " ")}
-	c.spend(cost{steps: (len(name[0]) + len(name[1])) / 8, bytes: ownBytes})
+	name := [2]string{e.Text, strings.Join(c.variables, " ")}
+	c.Spend(meter.Cost{Steps: (len(name[0]) + len(name[1])) / 8, Bytes: ownBytes})
 	if same := c.expressions[name]; same != nil {
-		e.code, e.shortened, e.variables = same.code, same.shortened, same.variables
+		e.Expression = same.Expression
 		return nil
 	}
 	known := slices.Concat(standardVariables, c.variables)
 	if c.program.Env != nil {
 		known = append(known, envVariable)
 	}
-	if err := e.compile(known, &c.loading, c.lines == nil); err != nil {
-		return err
+	if err := e.Compile(known, &c.Loading, c.lines == nil); err != nil {
+		return explain(err, known)
 	}
 	if c.expressions == nil {
 		c.expressions = map[[2]string]*expression{}
 	}
-	c.spend(cost{bytes: len(name[1])})
+	c.Spend(meter.Cost{Bytes: len(name[1])})
 	c.expressions[name] = e
 	return nil
+}
+
+// explain adds advice to the error for an unknown variable.
+func explain(err error, known []string) error {
+	var name jq.UnknownVariable
+	switch unknown := errors.As(err, &name); {
+	case name == "$authorization":
+		return errors.New("$authorization is not supported: a run does not see its logins; give each call its authentication")
+	case name == "$ENV":
+		return errors.New("$ENV is not supported: write $env.NAME, and declare the name under " + EnvKey + " in document.metadata")
+	case name == envVariable:
+		return errors.New("unknown variable $env: declare its names under " + EnvKey + " in document.metadata")
+	case unknown:
+		return fmt.Errorf("%w%s", err, faults.Hint(string(name), known))
+	}
+	return err
 }
 
 func (l literal) fill(*activation, any) (any, error) { return l.data, nil }
@@ -185,44 +198,8 @@ func (t objectTemplate) fill(at *activation, input any) (_ any, err error) {
 	return members, nil
 }
 
-// fill returns the expression's only result, or null if it has none.
-func (e *expression) fill(at *activation, input any) (result any, err error) {
-	if field, found := e.path.in(input); found {
-		return field, at.meter.spend(stepsOfAPath, 0)
-	}
-	values := make([]any, len(e.variables))
-	for i, name := range e.variables {
-		values[i] = at.lookUp(name)
-	}
-	if e.shortened != nil {
-		if result, err = e.run(e.shortened, at, input, values); at.meter.exceeded != noShortcut {
-			return result, err
-		}
-		at.meter.exceeded = nil
-	}
-	return e.run(e.code, at, input, values)
-}
-
-func (e *expression) run(code *gojq.Code, at *activation, input any, values []any) (result any, err error) {
-	results := code.RunWithContext(&at.meter, input, values...)
-	at.meter.machine, at.meter.lookups = results, lookups{}
-	for n := 0; ; n++ {
-		next, more := results.Next()
-		failure, failed := next.(error)
-		switch {
-		case at.meter.exceeded != nil: // a limit applies even if the expression caught the error
-			return nil, at.meter.exceeded
-		case !more:
-			return result, nil
-		case failed && e.secrets != nil: // jq's error message may quote the secret
-			return nil, expressionError("%.100s: has failed; the reason may have a secret in it, and is not shown", e.text)
-		case failed:
-			return nil, expressionError("%.100s: %v", e.text, failure)
-		case n > 0:
-			return nil, expressionError("%.100s: has several results; put [ ] around it for a list", e.text)
-		}
-		result = next
-	}
+func (e *expression) fill(at *activation, input any) (any, error) {
+	return e.Evaluate(&at.meter, input, at.lookUp, e.secrets != nil)
 }
 
 // transform evaluates the template and returns a value for the run to store. A nil template returns the input. As the last argument, pass
@@ -231,11 +208,11 @@ func (at *activation) transform(t template, input, before *value) (*value, error
 	if t == nil {
 		return input, nil
 	}
-	at.meter.tails = &at.ledger.tails // let jq's + append in place; otherwise a loop that grows a list would copy it every time
+	at.meter.Tails = &at.ledger.tails // let jq's + append in place; otherwise a loop that grows a list would copy it every time
 	data, err := at.fill(t, input)
 	if err != nil {
-		at.enter(at.meter.made) // count the failed expression's memory, which the append buffers may still hold
-		at.tidy(lightBytes / 2)
+		at.enter(at.meter.Made) // count the failed expression's memory, which the append buffers may still hold
+		at.tidy(meter.LightBytes / 2)
 		return nil, err
 	}
 	return at.hold(data, before.data, "the result of an expression")
@@ -263,14 +240,14 @@ func (at *activation) holds(e *expression, input *value, otherwise bool) (bool, 
 		return otherwise, nil
 	}
 	data, err := at.fill(e, input)
-	at.meter.made = 0 // the result is temporary, so do not count it as the run's memory
+	at.meter.Made = 0 // the result is temporary, so do not count it as the run's memory
 	return data != nil && data != false, err
 }
 
 // fill evaluates t. All expressions in t share one budget, because their results are in memory at the same time.
 func (at *activation) fill(t template, input *value) (any, error) {
-	at.meter.begin("an expression", expressionSteps)
-	defer at.meter.end()
+	at.meter.Begin("an expression", meter.ExpressionSteps)
+	defer at.meter.End()
 	return t.fill(at, input.data)
 }
 
@@ -280,15 +257,13 @@ func (at *activation) lookUp(name string) any {
 			continue
 		}
 		if item, is := v.data.(loopItem); is {
-			return items(item.list.data)[item.at]
+			return values.Items(item.list.data)[item.at]
 		}
 		return v.data
 	}
 	switch root := at.state.Root; name {
-	case meterVariable:
-		return &at.meter
-	case nowVariable:
-		at.meter.usedNow = true
+	case jq.NowVariable:
+		at.meter.UsedNow = true
 		return float64(at.now.UnixMilli()) / 1000
 	case envVariable:
 		return at.program.Env
@@ -305,8 +280,8 @@ func (at *activation) lookUp(name string) any {
 		}
 	case "$workflow":
 		about := map[string]any{"id": at.state.ID, "definition": at.program.definition, "input": root.Raw.data, "startedAt": root.Started.data()}
-		if at.Headers != "" && at.meter.spend(len(at.Headers)/16, 16*len(at.Headers)) == nil {
-			about["headers"], _ = decode([]byte(at.Headers))
+		if at.Headers != "" && at.meter.Spend(len(at.Headers)/16, 16*len(at.Headers)) == nil {
+			about["headers"], _ = values.Decode([]byte(at.Headers))
 		}
 		return about
 	case "$runtime":

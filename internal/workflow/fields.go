@@ -8,6 +8,9 @@ import (
 	"strings"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // This file works out from the definition which top-level fields each task reads and sets. The result is only used for warnings,
@@ -20,16 +23,16 @@ var fieldInURL = regexp.MustCompile(`\{(\w+)\}`)
 
 // fieldsIn returns the fields that a template uses. If bare is set, a string counts as an expression even without ${ }.
 func fieldsIn(data any, bare bool) (use fieldUse) {
-	parts := items(data)
-	for _, key := range slices.Sorted(maps.Keys(object(data))) {
-		use.sets, parts = append(use.sets, key), append(parts, object(data)[key])
+	parts := values.Items(data)
+	for _, key := range slices.Sorted(maps.Keys(values.Object(data))) {
+		use.sets, parts = append(use.sets, key), append(parts, values.Object(data)[key])
 	}
 	for _, part := range parts {
 		inner := fieldsIn(part, false)
 		use.dot, use.input = append(use.dot, inner.dot...), append(use.input, inner.input...)
 	}
 	text, _ := data.(string)
-	if text, wrapped := unwrap(text); (wrapped || bare) && text != "" && len(text) <= maxExpression {
+	if text, wrapped := unwrap(text); (wrapped || bare) && text != "" && len(text) <= jq.MaxExpression {
 		if query, err := gojq.Parse(text); err == nil {
 			use.sets = fieldsSetBy(query, nil)
 			use.addReads(query)
@@ -66,7 +69,7 @@ func fieldsSetBy(q *gojq.Query, names []string) []string {
 // addReads records which fields of the task's input the query reads. It modifies the query, cutting out the parts in which "." means
 // something other than that input.
 func (use *fieldUse) addReads(query *gojq.Query) {
-	eachNode(reflect.ValueOf(query), func(node any) {
+	jq.EachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {
 		case *gojq.Query:
 			if n.FuncDefs = nil; n.Op == gojq.OpAssign {
@@ -81,7 +84,7 @@ func (use *fieldUse) addReads(query *gojq.Query) {
 			n.Func, n.Reduce, n.Foreach = nil, nil, nil
 		}
 	})
-	eachNode(reflect.ValueOf(query), func(node any) {
+	jq.EachNode(reflect.ValueOf(query), func(node any) {
 		if n, is := node.(*gojq.Term); is && n.Index != nil {
 			use.dot = append(use.dot, n.Index.Name)
 		} else if n, is := node.(*gojq.ObjectKeyVal); is && n.Val == nil {
@@ -92,15 +95,15 @@ func (use *fieldUse) addReads(query *gojq.Query) {
 
 // fields returns the input fields that t reads and the output fields that it sets, ignoring nested tasks.
 func (t *task) fields() (reads, sets []string) {
-	d := object(t.definition)
-	set, output := fieldsIn(d["set"], true), fieldsIn(object(d["output"])["as"], true)
-	readers := []any{d["if"], object(d["input"])["from"]}
+	d := values.Object(t.definition)
+	set, output := fieldsIn(d["set"], true), fieldsIn(values.Object(d["output"])["as"], true)
+	readers := []any{d["if"], values.Object(d["input"])["from"]}
 	if t.input.template == nil {
 		reads = slices.Concat(set.dot, set.input, output.input)
-		readers = append(readers, d["with"], d["emit"], d["raise"], d["run"], object(d["for"])["in"])
-		for _, item := range items(d["switch"]) {
-			for _, one := range object(item) {
-				readers = append(readers, object(one)["when"])
+		readers = append(readers, d["with"], d["emit"], d["raise"], d["run"], values.Object(d["for"])["in"])
+		for _, item := range values.Items(d["switch"]) {
+			for _, one := range values.Object(item) {
+				readers = append(readers, values.Object(one)["when"])
 			}
 		}
 	}
@@ -120,7 +123,7 @@ func inputFields(tasks list) (names []string) {
 			break
 		}
 		output, _ := t.output.template.(*expression)
-		keeps := output != nil && output.text == "$input"
+		keeps := output != nil && output.Text == "$input"
 		switch b := t.body.(type) {
 		case switchTask, waitTask:
 			keeps = keeps || t.output.template == nil
@@ -149,10 +152,10 @@ func originsOfFields(p *Program) map[string]*task {
 		}
 	}
 	noteInput := func(definition any) {
-		input := object(object(definition)["input"])
-		schema := object(object(input["schema"])["document"])
-		note(slices.Collect(maps.Keys(object(schema["properties"]))), nil)
-		for _, name := range items(schema["required"]) {
+		input := values.Object(values.Object(definition)["input"])
+		schema := values.Object(values.Object(input["schema"])["document"])
+		note(slices.Collect(maps.Keys(values.Object(schema["properties"]))), nil)
+		for _, name := range values.Items(schema["required"]) {
 			text, _ := name.(string)
 			note([]string{text}, nil)
 		}

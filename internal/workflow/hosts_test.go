@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
 )
 
 func TestAWildcardAdmitsOnlyNames(t *testing.T) {
@@ -20,7 +22,7 @@ func TestAWildcardAdmitsOnlyNames(t *testing.T) {
 		"http://[2001:db8::1%25a]:81": false, "http://a%25b.shop.example": false, "http://other／.shop.example": false,
 		"http://*.shop.example": false, "http://192.0.2.7": false, "http://[::ffff:192.0.2.7]": false,
 	} {
-		u, err := parseURL(text)
+		u, err := requests.ParseURL(text)
 		if err != nil {
 			t.Errorf("%s: %v", text, err)
 		} else if got := Allows(allowed, u); got != want {

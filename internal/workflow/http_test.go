@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
 )
 
 // requestOf returns the request that a POST task with these fields builds, or the task's error.
@@ -35,12 +37,12 @@ func TestQueriesAndForms(t *testing.T) {
 		{"endpoint: 'http://a/o?a={a}&b={b}&c={c}'", `{"a":"","b":null,"c":".."}`, "/o?a=&b=&c=.. "},
 		{"endpoint: 'http://a/o', query: '${ . }'", `{"a":"","b":null}`, "/o?a= "},
 		{"endpoint: 'http://a/o', query: '${ . }'", `{"created":{"gte":1}}`, "/o?created[gte]=1 "},
-		{sending(formType, "."), `{"a":[1,2],"b[]":["x y"]}`, "/ a=1&a=2&b[]=x+y"},
+		{sending(requests.FormType, "."), `{"a":[1,2],"b[]":["x y"]}`, "/ a=1&a=2&b[]=x+y"},
 		{
-			sending(formType, "."), `{"items":[{"price":{"cents":5},"tax":["t"]},{"id":"a&b"}],"metadata":{"gone":"","none":null},"types":["card"]}`,
+			sending(requests.FormType, "."), `{"items":[{"price":{"cents":5},"tax":["t"]},{"id":"a&b"}],"metadata":{"gone":"","none":null},"types":["card"]}`,
 			"/ items[0][price][cents]=5&items[0][tax][0]=t&items[1][id]=a%26b&metadata[gone]=&types[0]=card",
 		},
-		{sending(formType, "{a: {b: [range(11) | if . > 8 then . else null end]}}"), "", "/ a[b][9]=9&a[b][10]=10"},
+		{sending(requests.FormType, "{a: {b: [range(11) | if . > 8 then . else null end]}}"), "", "/ a[b][9]=9&a[b][10]=10"},
 	} {
 		if r, fault := requestOf(t, c[0], c[1]); fault != nil {
 			t.Errorf("%s: %v", c, fault)
@@ -53,16 +55,16 @@ func TestQueriesAndForms(t *testing.T) {
 func TestRequestsThatCannotBeMade(t *testing.T) {
 	t.Parallel()
 	for fields, want := range map[string]string{
-		"endpoint: 'http://a/orders/{empty}?a=1'":                             "only a query may have",
-		"endpoint: 'http://a/orders?a={missing}'":                             "needs a field of that name",
-		sending(formType, `{("n" * 10000): [range(100) | {}]}`):               "repeated names",
-		sending(multipartType, `{("n" * 10000): [range(100)]}`):               "repeated names",
-		sending(multipartType, `{a: [range(1025)]}`):                          "more than 1024 parts",
-		sending(multipartType, `"text"`):                                      "must be an object with the parts",
-		sending(multipartType, `{a: {filename: "a", data: "b"}}`):             `has a string as "data"`,
-		sending(multipartType, `{a: {filename: "a", content: .missing}}`):     "has no content",
-		sending(multipartType, `{a: {filename: "a\r\nb: c", content: ""}}`):   "line break",
-		sending(multipartType, `{a: {contentType: "text/xml", content: {}}}`): "for text/xml it must be a text",
+		"endpoint: 'http://a/orders/{empty}?a=1'":                                      "only a query may have",
+		"endpoint: 'http://a/orders?a={missing}'":                                      "needs a field of that name",
+		sending(requests.FormType, `{("n" * 10000): [range(100) | {}]}`):               "repeated names",
+		sending(requests.MultipartType, `{("n" * 10000): [range(100)]}`):               "repeated names",
+		sending(requests.MultipartType, `{a: [range(1025)]}`):                          "more than 1024 parts",
+		sending(requests.MultipartType, `"text"`):                                      "must be an object with the parts",
+		sending(requests.MultipartType, `{a: {filename: "a", data: "b"}}`):             `has a string as "data"`,
+		sending(requests.MultipartType, `{a: {filename: "a", content: .missing}}`):     "has no content",
+		sending(requests.MultipartType, `{a: {filename: "a\r\nb: c", content: ""}}`):   "line break",
+		sending(requests.MultipartType, `{a: {contentType: "text/xml", content: {}}}`): "for text/xml it must be a text",
 	} {
 		if _, fault := requestOf(t, fields, `{"empty":""}`); fault == nil || !strings.Contains(fault.Detail, want) {
 			t.Errorf("%s: got %v, want %s", fields, fault, want)
@@ -72,7 +74,7 @@ func TestRequestsThatCannotBeMade(t *testing.T) {
 
 func TestOtherLanguagesReadAnUpload(t *testing.T) {
 	t.Parallel()
-	fields := sending(multipartType, `{a: {filename: "Grüße 1.png", contentType: "image/png", content: @base64d}, b: @base64d, `+
+	fields := sending(requests.MultipartType, `{a: {filename: "Grüße 1.png", contentType: "image/png", content: @base64d}, b: @base64d, `+
 		`meta: {n: 1}, none: null, tag: ["é", 2]}`)
 	const (
 		input = `"/wANCi0tDQo="`

@@ -3,6 +3,8 @@ package workflow
 import (
 	"bytes"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Inspected is a run's data as the workflow's expressions see it, encoded as JSON.
@@ -20,7 +22,7 @@ func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 			out.Cut = true
 			return nil
 		}
-		whole := encode(v.data)
+		whole := values.Encode(v.data)
 		out.Cut = out.Cut || len(whole) > maxBytes
 		return bytes.Clone(whole[:min(len(whole), maxBytes)])
 	}

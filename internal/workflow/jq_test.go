@@ -1,15 +1,15 @@
 package workflow
 
 import (
-	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 func setting(t *testing.T, expression string) *Program {
@@ -35,7 +35,7 @@ func TestRewritingKeepsTheMeaningOfExpressions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		data, _ := decode([]byte(input))
+		data, _ := values.Decode([]byte(input))
 		want, _ := query.Run(data).Next()
 		step, _ := new(world).start(setting(t, expression), input)
 		if err, failed := want.(error); failed {
@@ -44,21 +44,9 @@ func TestRewritingKeepsTheMeaningOfExpressions(t *testing.T) {
 				continue
 			}
 		}
-		if describe(step) != string(encode(want)) {
-			t.Errorf("%s: got %s, want %s", expression, describe(step), encode(want))
+		if describe(step) != string(values.Encode(want)) {
+			t.Errorf("%s: got %s, want %s", expression, describe(step), values.Encode(want))
 		}
-	}
-}
-
-func TestAllBuiltinsExist(t *testing.T) {
-	t.Parallel()
-	for _, function := range slices.Sorted(maps.Keys(builtins)) {
-		name, arity, _ := strings.Cut(function, "/")
-		n, _ := strconv.Atoi(arity)
-		if format, is := strings.CutPrefix(name, "_to"); is {
-			name = "@" + format
-		}
-		setting(t, name+strings.NewReplacer("p0", `"g`, "p1", `"g`, "p2", `"g`, ";", `";`, ")", `")`).Replace(parameters("p", n)))
 	}
 }
 
@@ -79,37 +67,8 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 		`def f: 1 + f; f`, `reduce range(200) as $i (1; [.])`,
 	} {
 		step, _ := new(world).start(setting(t, expression), "")
-		if step.Fault == nil || step.Fault.Type != limitType {
+		if step.Fault == nil || step.Fault.Type != faults.LimitType {
 			t.Errorf("%s: got %.200s, want a limit", expression, describe(step))
-		}
-	}
-}
-
-// The jq builtins are given enormous data. This test hangs if a builtin walks the data without counting that work against the limits.
-func TestNoBuiltinWalksDataUncharged(t *testing.T) {
-	t.Parallel()
-	var doubled any = 1
-	for range 60 {
-		doubled = []any{doubled, doubled}
-	}
-	slice := map[string]any{"start": doubled}
-	input := map[string]any{"list": doubled, "objects": []any{slice, slice}, "paths": []any{[]any{slice}, []any{slice}}, "text": "a"}
-	for _, function := range slices.Sorted(maps.Keys(builtins)) {
-		name, arity, _ := strings.Cut(function, "/")
-		n, _ := strconv.Atoi(arity)
-		if rule := builtins[function]; rule.searches || slices.Contains([]string{"repeat", "while", "until", "recurse"}, name) {
-			continue // skip builtins that accept only strings, or that the step limit stops anyway
-		}
-		for _, pair := range [][2]string{{"list", "list"}, {"text", "objects"}, {"objects", "paths"}} {
-			if n == 0 && pair[0] != "list" {
-				continue
-			}
-			call := strings.Replace(name, "_to", "@", 1) + strings.NewReplacer("0", "", "1", "", "2", "").Replace(parameters("$all."+pair[1], n))
-			r, _ := setting(t, ". as $all | ."+pair[0]+" | "+call+" | empty").Start("run", Message{})
-			r.state.Root.Raw = &value{data: input}
-			if step := r.Advance(time.Now); step.Fault == nil && string(step.Output) != "null" {
-				t.Errorf("%s: got %.100s, want a fault or nothing", call, step.Output)
-			}
 		}
 	}
 }

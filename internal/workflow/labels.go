@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // LabelsKey is the metadata key under which a document or task defines labels. Users can search for runs by label.
@@ -21,7 +23,7 @@ type label struct {
 
 func (c *compiler) labels(n node) (all []label) {
 	for name, value := range n.members() {
-		if _, isScalar := scalarText(value.data); !isScalar {
+		if _, isScalar := values.ScalarText(value.data); !isScalar {
 			value.problem("want an expression such as '${ .customer }', or a text")
 			continue
 		}
@@ -59,7 +61,7 @@ func HasTaskLabels(text string) bool {
 // Labels evaluates the run's labels on its raw input and calls set for each.
 func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	r.startMeter(clock)
-	defer r.meter.leaveGate()
+	defer r.meter.LeaveGate()
 	root := activation{Run: r, task: r.program.root, frame: r.state.Root}
 	root.label(r.program.labels, r.state.Root.Raw, set)
 }
@@ -69,14 +71,14 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 // number or boolean.
 func (at *activation) label(labels []label, of *value, set func(name, value string)) {
 	for _, l := range labels {
-		made, exceeded := at.meter.made, at.meter.exceeded
+		made, exceeded := at.meter.Made, at.meter.Exceeded
 		data, err := at.fill(l.value, of)
-		if text, isScalar := scalarText(data); err == nil && isScalar && set != nil {
+		if text, isScalar := values.ScalarText(data); err == nil && isScalar && set != nil {
 			if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
 				text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // a search for 1042 must also find 1042.0
 			}
 			set(l.name, text)
 		}
-		at.meter.made, at.meter.exceeded = made, exceeded // restore the meter, so that the label's memory and exceeded limits do not affect the run
+		at.meter.Made, at.meter.Exceeded = made, exceeded // restore the meter, so that the label's memory and exceeded limits do not affect the run
 	}
 }

@@ -4,6 +4,10 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Measuring a run's data after every change would be too slow, as when a loop changes one field of a large value. So a run caches the
@@ -11,11 +15,11 @@ import (
 
 // ledger tracks the size of a run's data.
 type ledger struct {
-	totals  map[identity]total
-	tails   tails
-	counted extent // result of the last census (a full measurement of the data)
-	added   int    // size of the data created since the last census; much of it may be garbage by now
-	made    int    // size of the data created since the last checkSize
+	totals  map[values.Identity]total
+	tails   jq.Tails
+	counted values.Extent // result of the last census (a full measurement of the data)
+	added   int           // size of the data created since the last census; much of it may be garbage by now
+	made    int           // size of the data created since the last checkSize
 }
 
 // total is a value's size, memory and nesting depth. Data that the value refers to several times is counted each time.
@@ -31,27 +35,27 @@ func (t *total) add(part total) {
 // weighing is the state of measuring one value's size, memory and depth. It reuses the sizes cached in the ledger.
 type weighing struct {
 	*ledger
-	fresh    extent // combined size of the parts that were not cached
-	visits   int    // number of nodes visited
-	compared int    // number of items and members compared with their previous version
-	maxWork  int    // maximum for visits + compared
+	fresh    values.Extent // combined size of the parts that were not cached
+	visits   int           // number of nodes visited
+	compared int           // number of items and members compared with their previous version
+	maxWork  int           // maximum for visits + compared
 }
 
 // largePart is how many nodes we must visit to measure a list or object before its size is worth caching.
 const largePart = 32
 
-func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
+func (w *weighing) hasFailed() bool { return w.fresh.Unfit || w.visits+w.compared > w.maxWork }
 
 // weigh measures data, and caches the size if data is large. It also returns how many nodes a second measurement would visit, which is 1
 // for cached data. The optional argument "before" is an earlier version of data, whose cached sizes can be reused.
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
-	id, matters := identityOf(data)
+	id, matters := values.IdentityOf(data)
 	if matters && len(w.totals) > 0 {
 		t = w.totals[id]
 	}
-	w.fresh.nodes++
-	if w.fresh.unfit = w.fresh.unfit || depth+t.depth > maxDepth; t.size > 0 || w.hasFailed() {
+	w.fresh.Nodes++
+	if w.fresh.Unfit = w.fresh.Unfit || depth+t.depth > values.MaxDepth; t.size > 0 || w.hasFailed() {
 		return t, 1
 	}
 	if t, visits = w.weighChanges(data, before, depth), largePart; t.size == 0 {
@@ -61,77 +65,77 @@ func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 		return t, visits
 	}
 	if w.totals == nil {
-		w.totals = map[identity]total{}
+		w.totals = map[values.Identity]total{}
 	}
 	const entryBytes = 96
-	w.totals[id], w.fresh.memory = t, w.fresh.memory+entryBytes
+	w.totals[id], w.fresh.Memory = t, w.fresh.Memory+entryBytes
 	return t, 1
 }
 
 func (w *weighing) weighParts(data, before any, depth int) (t total, visits int) {
-	var own extent
-	own.addOwn(data)
-	visits = 1 + own.bytes/largePart // count a long string as if it took many visits, so that its size gets cached too
-	for _, item := range items(data) {
+	var own values.Extent
+	own.AddOwn(data)
+	visits = 1 + own.Bytes/largePart // count a long string as if it took many visits, so that its size gets cached too
+	for _, item := range values.Items(data) {
 		part, n := w.weigh(item, nil, depth+1)
 		if t.add(part); w.hasFailed() {
 			break
 		}
 		visits += n
 	}
-	for key, member := range object(data) {
-		own.addKey(key)
-		part, n := w.weigh(member, object(before)[key], depth+1)
+	for key, member := range values.Object(data) {
+		own.AddKey(key)
+		part, n := w.weigh(member, values.Object(before)[key], depth+1)
 		if t.add(part); w.hasFailed() {
 			break
 		}
 		visits += n
 	}
-	w.fresh.bytes, w.fresh.memory, w.fresh.unfit = w.fresh.bytes+own.bytes, w.fresh.memory+own.memory, w.fresh.unfit || own.unfit
-	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, visits
+	w.fresh.Bytes, w.fresh.Memory, w.fresh.Unfit = w.fresh.Bytes+own.Bytes, w.fresh.Memory+own.Memory, w.fresh.Unfit || own.Unfit
+	return total{t.size + values.NodeSize + own.Bytes, t.memory + own.Memory, t.depth}, visits
 }
 
 // weighChanges is a fast way to measure a modified list or object: it takes the cached size of the earlier version and adds the
 // differences. It returns the zero total if that is not possible, for example if items were removed or many have changed.
 func (w *weighing) weighChanges(data, before any, depth int) total {
 	const maxChanges = 8
-	list, oldList, members, oldMembers := items(data), items(before), object(data), object(before)
+	list, oldList, members, oldMembers := values.Items(data), values.Items(before), values.Object(data), values.Object(before)
 	length := len(oldList) + len(oldMembers)
 	if length < largePart || len(list) < len(oldList) || len(members) < len(oldMembers) {
 		return total{}
 	}
-	id, _ := identityOf(before)
+	id, _ := values.IdentityOf(before)
 	t := w.totals[id]
-	if t.size == 0 || t.memory >= hugeTotal || t.size >= hugeTotal || depth+t.depth > maxDepth {
+	if t.size == 0 || t.memory >= hugeTotal || t.size >= hugeTotal || depth+t.depth > values.MaxDepth {
 		return total{}
 	}
 	var changed [][2]any
-	var own, oldOwn extent
+	var own, oldOwn values.Extent
 	more := slices.Clip(list[len(oldList):])
 	if list != nil && &list[0] != &oldList[0] {
 		for i := 0; i < length && len(changed) <= maxChanges; i++ {
-			if !identical(list[i], oldList[i]) {
+			if !values.Identical(list[i], oldList[i]) {
 				changed = append(changed, [2]any{list[i], oldList[i]})
 			}
 		}
 	}
 	for key, member := range members {
 		if old, has := oldMembers[key]; !has {
-			own.addKey(key)
+			own.AddKey(key)
 			more = append(more, member)
-		} else if len(changed) <= maxChanges && !identical(member, old) {
+		} else if len(changed) <= maxChanges && !values.Identical(member, old) {
 			changed = append(changed, [2]any{member, old})
 		}
 	}
 	if len(changed) > maxChanges || len(list)+len(members) != length+len(more) {
 		return total{}
 	}
-	own.addOwn(data)
-	oldOwn.addOwn(before)
-	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
+	own.AddOwn(data)
+	oldOwn.AddOwn(before)
+	t.size, t.memory = t.size+own.Bytes, t.memory+own.Memory-oldOwn.Memory
 	// Estimate how much the run has grown. The new list or object nearly always replaces the old one, so count only one byte for each item
 	// that was already there.
-	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
+	w.compared, w.fresh.Bytes = w.compared+length, w.fresh.Bytes+own.Bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)
 		t.size, t.memory = t.size-old.size, t.memory-old.memory
@@ -159,22 +163,22 @@ func (at *activation) hold(data, before any, what string) (*value, error) {
 	w := weighing{ledger: &at.ledger, maxWork: MaxData}
 	t, _ := w.weigh(data, before, 0)
 	switch {
-	case w.fresh.unfit:
-		return nil, unfitError(what)
+	case w.fresh.Unfit:
+		return nil, values.UnfitError(what)
 	case w.hasFailed():
 		return nil, TooLarge(what)
-	case w.fresh.size() > MaxData: // measure exactly before rejecting: the estimate may count shared parts repeatedly
-		var c census
-		if c.add(data); c.size() > MaxData {
+	case w.fresh.Size() > MaxData: // measure exactly before rejecting: the estimate may count shared parts repeatedly
+		var c values.Census
+		if c.Add(data); c.Size() > MaxData {
 			return nil, TooLarge(what)
 		}
-		w.fresh, w.visits = c.extent, w.visits+c.nodes
+		w.fresh, w.visits = c.Extent, w.visits+c.Nodes
 	}
 	v := &value{data: data, size: t.size, memory: t.memory}
-	at.count(v, w.fresh.size())
-	at.enter(max(at.meter.made, w.fresh.memory))
-	at.tidy(lightBytes/2, v, at.rawOutput, at.output)
-	return v, at.meter.spend(w.visits/2+w.compared/32, 0)
+	at.count(v, w.fresh.Size())
+	at.enter(max(at.meter.Made, w.fresh.Memory))
+	at.tidy(meter.LightBytes/2, v, at.rawOutput, at.output)
+	return v, at.meter.Spend(w.visits/2+w.compared/32, 0)
 }
 
 // keep wraps data in a value, and fails if the data is too large to encode as JSON. Unlike activation.hold, it counts data that is
@@ -184,9 +188,9 @@ func (r *Run) keep(data any, what string) (*value, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.meter.needs(writingCopies * v.memory) // reserve memory for encoding the value, since it may be copied or sent
+	r.meter.Needs(meter.WritingCopies * v.memory) // reserve memory for encoding the value, since it may be copied or sent
 	r.ledger.made += v.size
-	return v, cmp.Or(r.checkGrowth(), r.meter.spend(v.size/(2*nodeSize), 0))
+	return v, cmp.Or(r.checkGrowth(), r.meter.Spend(v.size/(2*values.NodeSize), 0))
 }
 
 // checkWhole returns an error if v would exceed maxBytes when serialized.
@@ -219,11 +223,11 @@ func (r *Run) checkSize() error {
 		r.count(v, v.size)
 		size += v.size
 	})
-	if l.made = 0; size <= MaxData || l.counted.size() <= MaxData && l.added <= max(MaxData-l.counted.size(), slack) {
+	if l.made = 0; size <= MaxData || l.counted.Size() <= MaxData && l.added <= max(MaxData-l.counted.Size(), slack) {
 		return nil
 	}
-	if steps := r.takeCensus(false); l.counted.size() <= MaxData {
-		return r.meter.spend(steps, 0)
+	if steps := r.takeCensus(false); l.counted.Size() <= MaxData {
+		return r.meter.Spend(steps, 0)
 	}
 	return TooLarge("the data of the run")
 }
@@ -232,18 +236,18 @@ func (r *Run) checkSize() error {
 // their data by deep copies. It returns the CPU cost, in jq steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.ledger = ledger{}
-	c, w := census{copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
+	c, w := values.Census{Copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
 	arguments := map[*value]bool{}
 	r.state.Root.walk(func(f *frame) { arguments[f.Arguments] = true })
 	r.eachValue(func(v *value) {
-		before := c.size()
-		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
+		before := c.Size()
+		v.data, v.counted, w.fresh.Unfit = c.Add(v.data), true, false
 		// Start at depth -1 to allow one extra level of nesting, for the list that collects a loop's outputs. Its depth is checked later.
 		t, _ := w.weigh(v.data, nil, -1)
 		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
-			c.bytes += v.size - (c.size() - before)
+			c.Bytes += v.size - (c.Size() - before)
 		}
 	}, others...)
-	r.ledger.counted = c.extent
-	return c.nodes + w.visits/2
+	r.ledger.counted = c.Extent
+	return c.Nodes + w.visits/2
 }

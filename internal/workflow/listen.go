@@ -12,6 +12,12 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/regexps"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/validation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // To match an event to a listening run, we compute a name for each and compare them. The name is a hash of the filter and the correlation
@@ -36,7 +42,7 @@ type Filter struct {
 
 // CompileFilter rebuilds a Filter from its Text.
 func CompileFilter(text string) (*Filter, error) {
-	data, err := decode([]byte(text))
+	data, err := values.Decode([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("read filter: %w", err)
 	}
@@ -45,7 +51,7 @@ func CompileFilter(text string) (*Filter, error) {
 	if c.guarded(func() { f = c.filter(node{c: c, data: data, given: true}) }); len(c.problems) > 0 {
 		return nil, c.problems
 	}
-	f.memory = 4*len(text) + c.spent.bytes
+	f.memory = 4*len(text) + c.Spent.Bytes
 	return f, nil
 }
 
@@ -55,7 +61,7 @@ func (f *Filter) Memory() int { return f.memory }
 func (c *compiler) filter(n node) *Filter {
 	f := &Filter{Attributes: map[string]string{}, patterns: map[string]*notation.Pattern{}, conditions: map[string]*expression{}}
 	for name, attribute := range n.get("with").members() {
-		switch text, isScalar := scalarText(attribute.data); {
+		switch text, isScalar := values.ScalarText(attribute.data); {
 		case !attributeName.MatchString(name):
 			attribute.problem("the name of an attribute has only lower-case letters and digits")
 		case isScalar && isExpression(text):
@@ -77,7 +83,7 @@ func (c *compiler) filter(n node) *Filter {
 		from := correlation.only("from", "expect").need("from")
 		f.from, correlate[name] = append(f.from, c.eventExpression(from)), map[string]any{"from": from.data}
 	}
-	f.Text = string(encode(map[string]any{"with": maps.Collect(maps.All(object(n.get("with").data))), "correlate": correlate}))
+	f.Text = string(values.Encode(map[string]any{"with": maps.Collect(maps.All(values.Object(n.get("with").data))), "correlate": correlate}))
 	return f
 }
 
@@ -86,14 +92,14 @@ func (c *compiler) valuePattern(n node, text string) *notation.Pattern {
 	if notation.IsLiteral(text) {
 		return nil
 	}
-	parsing := parsingPattern(text)
-	c.spend(cost{steps: 2 * parsing.steps})
+	parsing := regexps.ParsingCost(text)
+	c.Spend(meter.Cost{Steps: 2 * parsing.Steps})
 	p, err := notation.CompilePattern(text)
 	if err != nil {
-		c.program.BadPatterns = append(c.program.BadPatterns, n.place(shorten(err.Error())))
+		c.program.BadPatterns = append(c.program.BadPatterns, n.place(faults.Shorten(err.Error())))
 		return nil
 	}
-	c.spend(cost{steps: p.Size, bytes: 1024 + 176*p.Size + parsing.bytes})
+	c.Spend(meter.Cost{Steps: p.Size, Bytes: 1024 + 176*p.Size + parsing.Bytes})
 	return p
 }
 
@@ -103,8 +109,8 @@ func (c *compiler) eventExpression(n node) *expression {
 	if e == nil {
 		return nil
 	}
-	for _, name := range e.variables {
-		if name != meterVariable && name != nowVariable {
+	for _, name := range e.Variables {
+		if name != jq.MeterVariable && name != jq.NowVariable {
 			n.problem("cannot use %s, as it sees only the event; compare with the run's data in correlate.expect", name)
 		}
 	}
@@ -124,9 +130,9 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 	}
 	at := activation{Run: &Run{Gate: gate, GiveWay: giveWay}}
 	at.startMeter(clock)
-	defer at.meter.leaveGate()
+	defer at.meter.LeaveGate()
 	for name, p := range f.patterns {
-		if text := event.Attributes[name]; at.meter.spend(p.Size*len(text)/8, 0) != nil || !p.Matches(text) {
+		if text := event.Attributes[name]; at.meter.Spend(p.Size*len(text)/8, 0) != nil || !p.Matches(text) {
 			return nil
 		}
 	}
@@ -135,54 +141,54 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 	}
 	envelope, _ := event.envelope("the event") // if the data cannot be decoded, filter without it
 	for name, condition := range f.conditions {
-		if holds, err := at.holds(condition, &value{data: object(envelope)[name]}, true); err != nil || !holds {
+		if holds, err := at.holds(condition, &value{data: values.Object(envelope)[name]}, true); err != nil || !holds {
 			return nil
 		}
 	}
-	values := make([]any, len(f.from))
+	correlated := make([]any, len(f.from))
 	remaining := MaxData
 	for i, from := range f.from {
 		data, err := at.fill(from, &value{data: envelope})
-		if remaining -= shallow(data).bytes; err != nil || !correlatable(data) || remaining < 0 {
+		if remaining -= jq.Shallow(data).Bytes; err != nil || !correlatable(data) || remaining < 0 {
 			return nil
 		}
-		values[i] = cloneTop(data) // copy it, because a substring would keep the whole string alive
+		correlated[i] = values.CloneTop(data) // copy it, because a substring would keep the whole string alive
 	}
-	return waitNames(f, values)
+	return waitNames(f, correlated)
 }
 
 // correlatable reports whether data is a text, a number or a boolean.
-func correlatable(data any) bool { return data != nil && !isContainer(data) }
+func correlatable(data any) bool { return data != nil && !values.IsContainer(data) }
 
 // waitNames hashes a filter and its correlation values into one or two keys, which match events to waiting runs. The first key
 // uses canonical numbers (7 for 7.0). If any number is not canonical, a second key uses the original spelling.
-func waitNames(f *Filter, values []any) []string {
+func waitNames(f *Filter, correlated []any) []string {
 	usual, written := []any{f.Text}, []any{f.Text}
-	for _, data := range values {
-		text, _ := scalarText(data)
+	for _, data := range correlated {
+		text, _ := values.ScalarText(data)
 		written = append(written, text)
-		if number, is := asJSON(data).(json.Number); is {
+		if number, is := validation.AsJSON(data).(json.Number); is {
 			text = usualText(number)
 		}
 		usual = append(usual, text)
 	}
-	return slices.Compact([]string{shortHash(string(encode(usual))), shortHash(string(encode(written)))})
+	return slices.Compact([]string{shortHash(string(values.Encode(usual))), shortHash(string(values.Encode(written)))})
 }
 
 // usualText returns the canonical form of a number: all digits for an integer, and float64 precision (as in jq) for a fraction.
 func usualText(number json.Number) string {
 	rounded, err := number.Float64()
-	switch d := decimalOf(number); {
-	case err != nil || d.exponent > maxDigits:
+	switch d := validation.DecimalOf(number); {
+	case err != nil || d.Exponent > values.MaxDigits:
 		return string(number)
 	case rounded == 0:
 		return "0"
-	case d.exponent < 0:
-		return string(encode(rounded))
-	case d.negative:
-		return "-" + d.digits + strings.Repeat("0", d.exponent)
+	case d.Exponent < 0:
+		return string(values.Encode(rounded))
+	case d.Negative:
+		return "-" + d.Digits + strings.Repeat("0", d.Exponent)
 	default:
-		return d.digits + strings.Repeat("0", d.exponent)
+		return d.Digits + strings.Repeat("0", d.Exponent)
 	}
 }
 
@@ -272,7 +278,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if l == nil {
 			return nil, at.await(waits...)
 		}
-		at.meter.needs(MemoryOf(l.Data))
+		at.meter.Needs(MemoryOf(l.Data))
 		event, err := l.read(t.read, "the event")
 		if err != nil {
 			return nil, err
@@ -281,7 +287,7 @@ func (t listenTask) resume(at *activation) (*value, error) {
 		if err != nil {
 			return nil, err
 		}
-		at.entered, at.meter.kept = at.entered+taken.memory, at.meter.kept+taken.memory
+		at.entered, at.meter.Kept = at.entered+taken.memory, at.meter.Kept+taken.memory
 		slot := 0
 		if t.all {
 			slot = slots[l.For]
@@ -303,11 +309,11 @@ func (t listenTask) begin(at *activation) error {
 	names, _ := expected.([]any)
 	at.frame.UsualNames = map[string]string{}
 	for i, f := range t.filters {
-		values, _ := names[i].([]any)
-		if i := slices.IndexFunc(values, func(data any) bool { return !correlatable(data) }); i >= 0 {
-			return expressionError("correlate.expect is %s, want a text or a number", kindOf(values[i]))
+		correlated, _ := names[i].([]any)
+		if i := slices.IndexFunc(correlated, func(data any) bool { return !correlatable(data) }); i >= 0 {
+			return faults.ExpressionError("correlate.expect is %s, want a text or a number", values.KindOf(correlated[i]))
 		}
-		both := waitNames(f, values)
+		both := waitNames(f, correlated)
 		if names[i] = both[len(both)-1]; len(both) > 1 {
 			at.frame.UsualNames[both[1]] = both[0]
 		}
@@ -316,6 +322,6 @@ func (t listenTask) begin(at *activation) error {
 	if t.all {
 		events = len(names)
 	}
-	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * nodeSize * len(names)}, emptyList(events)
+	at.frame.Items, at.frame.Outputs = &value{data: names, size: 2 * values.NodeSize * len(names)}, emptyList(events)
 	return nil
 }

@@ -10,6 +10,11 @@ import (
 	"time"
 
 	"github.com/itchyny/gojq"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/testkit"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // orders returns JSON of at least the given size that holds a list of n small records.
@@ -28,18 +33,18 @@ func byGojq(t *testing.T, expression, input string) (string, error) {
 	if err != nil {
 		t.Fatalf("%s: %v", expression, err)
 	}
-	data, _ := decode([]byte(input))
+	data, _ := values.Decode([]byte(input))
 	result, _ := query.Run(data).Next()
 	if err, failed := result.(error); failed {
 		return "", err
 	}
-	return string(encode(result)), nil
+	return string(values.Encode(result)), nil
 }
 
 func sameAsGojq(t *testing.T, expression, input string) {
 	t.Helper()
 	want, err := byGojq(t, expression, input)
-	if step, _ := new(world).start(setting(t, expression), input); string(step.Output) != want || err != nil && step.Fault.Type == limitType {
+	if step, _ := new(world).start(setting(t, expression), input); string(step.Output) != want || err != nil && step.Fault.Type == faults.LimitType {
 		t.Errorf("%s on %.100s:\n got %.300s\nwant %.300s (error: %v)", expression, input, describe(step), want, err)
 	}
 }
@@ -98,8 +103,8 @@ func TestEverydayExpressionsWorkOnAMebibyte(t *testing.T) {
 		}
 		want, err := byGojq(t, c.like, c.input)
 		step, r := new(world).start(setting(t, c.expression), c.input)
-		if got := describe(step); got != want || r.meter.steps > expressionSteps*3/4 {
-			t.Errorf("%s: got %.200s in %d steps, want %.200s (error: %v)", c.expression, got, r.meter.steps, want, err)
+		if got := describe(step); got != want || r.meter.Steps > meter.ExpressionSteps*3/4 {
+			t.Errorf("%s: got %.200s in %d steps, want %.200s (error: %v)", c.expression, got, r.meter.Steps, want, err)
 		}
 	}
 }
@@ -109,7 +114,7 @@ func TestAReduceInPlaceHasTheResultsOfGojq(t *testing.T) {
 	for seed := range uint64(800) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		value := func() string {
-			return pick(random, "$x", "$x", ".", ".a", ".a.b", "[.a]", "{($x): .a}", "{($x): 1}", "{b: {}}", "$in", "$in.a", "null", "(1, .a)", "empty", "length",
+			return testkit.Pick(random, "$x", "$x", ".", ".a", ".a.b", "[.a]", "{($x): .a}", "{($x): 1}", "{b: {}}", "$in", "$in.a", "null", "(1, .a)", "empty", "length",
 				"[range(20), .a]", "(. as $s | $x | IN($s[]))", `(reduce ("p", "q") as $y (.; .a[$y] = $x))`)
 		}
 		var stage func() string
@@ -118,19 +123,19 @@ func TestAReduceInPlaceHasTheResultsOfGojq(t *testing.T) {
 			case 0:
 				return ". + " + value()
 			case 1:
-				return "if " + pick(random, ".c", `$x == "b"`, "(true, false)") + " then " + stage() + " else " + stage() + " end"
+				return "if " + testkit.Pick(random, ".c", `$x == "b"`, "(true, false)") + " then " + stage() + " else " + stage() + " end"
 			case 2:
 				return "(" + value() + " as $v | " + stage() + " | .v = $v)"
 			case 3:
-				return pick(random, `select($x != "c")`, "del(.c)", `setpath(["a", $x]; .a)`, "{a: ., c: .a}", "try (.t = $x | error) catch .", "(., .)")
+				return testkit.Pick(random, `select($x != "c")`, "del(.c)", `setpath(["a", $x]; .a)`, "{a: ., c: .a}", "try (.t = $x | error) catch .", "(., .)")
 			}
-			return pick(random, ".a", ".c", ".[$x]", ".a[$x]", ".a.b[$x]", ".d[$x]", ".l[0]", "(.c, .d)") + pick(random, " = ", " = ", " |= ", " += ", " //= ") + value()
+			return testkit.Pick(random, ".a", ".c", ".[$x]", ".a[$x]", ".a.b[$x]", ".d[$x]", ".l[0]", "(.c, .d)") + testkit.Pick(random, " = ", " = ", " |= ", " += ", " //= ") + value()
 		}
 		update := stage()
 		for range random.IntN(3) {
 			update += " | " + stage()
 		}
-		sameAsGojq(t, `. as $in | [reduce ("x", "b", "c") as $x (`+pick(random, ".", "{}", "null", "(., {})")+"; "+update+"), .]", `{"a":{"b":{"k":1}}}`)
+		sameAsGojq(t, `. as $in | [reduce ("x", "b", "c") as $x (`+testkit.Pick(random, ".", "{}", "null", "(., {})")+"; "+update+"), .]", `{"a":{"b":{"k":1}}}`)
 	}
 }
 
@@ -147,11 +152,11 @@ func TestRandomExpressionsHaveTheResultsOfGojq(t *testing.T) {
 		expression := "X"
 		for range 1 + random.IntN(5) {
 			at := []int{strings.Index(expression, "(X"), strings.LastIndex(expression, " X")}[random.IntN(2)]
-			expression = expression[:at+1] + strings.Replace(expression[at+1:], "X", "("+strings.Replace(pick(random, forms...), "INDEX", "#", 1)+")", 1)
+			expression = expression[:at+1] + strings.Replace(expression[at+1:], "X", "("+strings.Replace(testkit.Pick(random, forms...), "INDEX", "#", 1)+")", 1)
 		}
 		for strings.ContainsAny(expression, "XP") {
-			expression = strings.Replace(expression, "X", pick(random, "(.)", "(.)", ".a", ".l", "$v", "(1)", `"a"`, "null", "[]", "{}", "empty", "length", ".l[]"), 1)
-			expression = strings.Replace(expression, "P", pick(random, ".a", ".a.b", ".l[]", ".l[1:]", ".l[length - 1]", `.["\(.n)"]`, `(.[] | select(. == 1))`, `(.. | numbers)`), 1)
+			expression = strings.Replace(expression, "X", testkit.Pick(random, "(.)", "(.)", ".a", ".l", "$v", "(1)", `"a"`, "null", "[]", "{}", "empty", "length", ".l[]"), 1)
+			expression = strings.Replace(expression, "P", testkit.Pick(random, ".a", ".a.b", ".l[]", ".l[1:]", ".l[length - 1]", `.["\(.n)"]`, `(.[] | select(. == 1))`, `(.. | numbers)`), 1)
 		}
 		sameAsGojq(t, ".l as $v | ["+strings.ReplaceAll(expression, "#", "INDEX")+"]", `{"a":{"b":2},"l":[3,1,2],"n":1}`)
 	}
@@ -214,8 +219,8 @@ func TestARoundCostsWhatItChanges(t *testing.T) {
 	} {
 		input, n := orders(c.bytes)
 		step, r := new(world).start(mustParse(t, header+"output: {as: '"+c.result+"'}\ndo: [a: {for: {in: .items}, do: [b: {"+c.round+"}]}]"), input)
-		if describe(step) != strconv.Itoa(n) || r.meter.steps/n > c.steps {
-			t.Errorf("%s: got %.200s with %d steps a round, want %d with %d", c.round, describe(step), r.meter.steps/n, n, c.steps)
+		if describe(step) != strconv.Itoa(n) || r.meter.Steps/n > c.steps {
+			t.Errorf("%s: got %.200s with %d steps a round, want %d with %d", c.round, describe(step), r.meter.Steps/n, n, c.steps)
 		}
 	}
 }
@@ -227,7 +232,7 @@ func TestTheLedgerAgreesWithMeasuring(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		tasks := "first: {set: '.by = INDEX(.items[]; .id)'}"
 		for i := range 20 {
-			tasks += fmt.Sprintf(", s%d: {set: '%s'}, w%[1]d: {wait: PT1S}", i, pick(random, `.items += [.by]`, `.items[3] = "x" * 2000`, `.items |= .[1:]`, `.items[5] = .items[:9]`,
+			tasks += fmt.Sprintf(", s%d: {set: '%s'}, w%[1]d: {wait: PT1S}", i, testkit.Pick(random, `.items += [.by]`, `.items[3] = "x" * 2000`, `.items |= .[1:]`, `.items[5] = .items[:9]`,
 				`.by["k\(now)"] = [1]`, `.by["7"].sku += "x"`, `.by |= (del(.[keys[0]]) | .["n\(now)"] = 1)`, `.copy = .items`, `.items |= reverse`))
 		}
 		r, _ := mustParse(t, header+"do: ["+tasks+"]").Start("run", Message{Data: []byte(input)})
@@ -235,8 +240,8 @@ func TestTheLedgerAgreesWithMeasuring(t *testing.T) {
 			if step.Fault != nil {
 				t.Fatal(step.Fault)
 			}
-			if v := r.state.Root.Children[0].Raw; v.size != new(measure(v.data, MaxSaved)).size() {
-				t.Fatalf("seed %d: got a size of %d at %s, want %+v", seed, v.size, step.Tasks, measure(v.data, MaxSaved))
+			if v := r.state.Root.Children[0].Raw; v.size != new(values.Measure(v.data, MaxSaved)).Size() {
+				t.Fatalf("seed %d: got a size of %d at %s, want %+v", seed, v.size, step.Tasks, values.Measure(v.data, MaxSaved))
 			}
 		}
 	}

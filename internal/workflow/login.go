@@ -6,6 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // login describes how a call authenticates. The zero value means no authentication.
@@ -31,7 +35,7 @@ func (c *compiler) login(n node) (l login) {
 		}
 	}
 	n.only("basic", "bearer", "digest", "oauth2", "oidc").get("digest").refuse("use one of " + kinds)
-	if n.isObject() && len(object(n.data)) != 1 {
+	if n.isObject() && len(values.Object(n.data)) != 1 {
 		n.problem("want one of " + kinds)
 	}
 	for _, kind := range slices.Sorted(maps.Keys(neededFields)) {
@@ -101,9 +105,9 @@ func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 	}
 	fields := map[string]string{}
 	for _, m := range l.fields {
-		field := object(data)[m.key]
+		field := values.Object(data)[m.key]
 		_, written := m.template.(literal)
-		if text, _ := scalarText(field); isCredential(m.key, text) {
+		if text, _ := values.ScalarText(field); isCredential(m.key, text) {
 			if written {
 				r.Mask.add(text)
 			}
@@ -118,13 +122,13 @@ func (r *resolution) fieldsOf(l login) (map[string]string, error) {
 		texts := make([]string, len(parts))
 		for i, part := range parts {
 			var isScalar bool
-			if texts[i], isScalar = scalarText(part); !isScalar {
-				return nil, expressionError("the %s of the login is %s, want a text", m.key, kindOf(part))
+			if texts[i], isScalar = values.ScalarText(part); !isScalar {
+				return nil, faults.ExpressionError("the %s of the login is %s, want a text", m.key, values.KindOf(part))
 			}
 		}
 		fields[m.key] = strings.Join(texts, " ")
 		if written && m.key == "authority" {
-			if fields[m.key], err = expand(fields[m.key], object(r.input.data)); err != nil {
+			if fields[m.key], err = requests.Expand(fields[m.key], values.Object(r.input.data)); err != nil {
 				return nil, err
 			}
 		}

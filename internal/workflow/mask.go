@@ -12,6 +12,9 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/charmap"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Mask redacts secrets from a server's response, which may echo the request. The zero value redacts nothing.
@@ -87,7 +90,7 @@ func inOtherCharsets(secret string) (texts []string) {
 
 // inJSON returns text escaped as a JSON string, without the quotes.
 func inJSON(text string) string {
-	quoted := encode(text)
+	quoted := values.Encode(text)
 	return string(quoted[1 : len(quoted)-1])
 }
 
@@ -201,7 +204,7 @@ func (m *Mask) Answer(answer *Message) {
 	answer.Data = []byte(m.Text(string(answer.Data))) // mask before converting too: the secret may be echoed as raw bytes
 	text := answer.UTF8()
 	if without := m.Body(text); !bytes.Equal(without, text) {
-		answer.ContentType, answer.Data = mediaTypeOf(answer.ContentType)+"; charset=utf-8", without
+		answer.ContentType, answer.Data = requests.MediaTypeOf(answer.ContentType)+"; charset=utf-8", without
 	}
 }
 
@@ -224,9 +227,9 @@ func (m *Mask) Body(body []byte) []byte {
 		if c := body[i]; c != '"' && c != '-' && (c < '0' || c > '9') {
 			continue
 		}
-		end := i + tokenLength(body[i:])
+		end := i + values.TokenLength(body[i:])
 		if without, found := m.inToken(body[i:end]); found {
-			masked, copied = append(append(masked, body[copied:i]...), encode(without)...), end
+			masked, copied = append(append(masked, body[copied:i]...), values.Encode(without)...), end
 		}
 		i = end - 1
 	}

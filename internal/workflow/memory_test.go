@@ -9,17 +9,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/testkit"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // The tests of this file are not parallel, as they count the memory of the process.
-
-func allocated(f func()) int {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return int(after.TotalAlloc - before.TotalAlloc)
-}
 
 // kept returns the result of f, and the bytes that it holds.
 func kept[T any](f func() T) (T, int) {
@@ -134,10 +130,10 @@ func TestTooManyValuesAreRefusedUnread(t *testing.T) {
 		t.Skip("the race detector changes what is allocated")
 	}
 	p := mustParse(t, header+"do: [a: {set: '1'}]")
-	for n, want := range map[int]string{MaxData/nodeSize - 1: "", MaxData / nodeSize: "the input is larger than 4 MiB"} {
+	for n, want := range map[int]string{MaxData/values.NodeSize - 1: "", MaxData / values.NodeSize: "the input is larger than 4 MiB"} {
 		text := []byte("[" + strings.Repeat("0,", n-1) + "0]")
 		var err error
-		took := allocated(func() { _, err = p.Start("run", Message{Data: text}) })
+		took := testkit.Allocated(func() { _, err = p.Start("run", Message{Data: text}) })
 		if want == "" && err != nil || want != "" && (!strings.Contains(fmt.Sprint(err), want) || took > 1<<20) {
 			t.Errorf("%d numbers: got %v with %d KiB, want %q", n, err, took>>10, want)
 		}
@@ -152,7 +148,7 @@ func TestASecretIsHiddenAmongTooManyValues(t *testing.T) {
 	m.add("hush")
 	objects := strings.Repeat(`{"":{"":{}}},`, 250_000)
 	body, want := []byte("["+objects+`"a\u0068ush"]`), "["+objects+`"a***"]`
-	if took := allocated(func() { body = m.Body(body) }); string(body) != want || took > 32<<20 {
+	if took := testkit.Allocated(func() { body = m.Body(body) }); string(body) != want || took > 32<<20 {
 		t.Errorf("got ...%s with %d MiB", body[len(body)-20:], took>>20)
 	}
 }
@@ -167,7 +163,7 @@ func TestExpressionsThatFillTheMemoryByInstructionsFaultTheirRun(t *testing.T) {
 	} {
 		p := setting(t, expression)
 		var step Step
-		if took := allocated(func() { step, _ = new(world).start(p, "") }); step.Fault == nil || step.Fault.Type != limitType || took > 200<<20 {
+		if took := testkit.Allocated(func() { step, _ = new(world).start(p, "") }); step.Fault == nil || step.Fault.Type != faults.LimitType || took > 200<<20 {
 			t.Errorf("%.60s: got %.200s with %d MiB, want a limit", expression, describe(step), took>>20)
 		}
 	}
@@ -221,7 +217,7 @@ func TestDearDefinitionsAreRefusedBeforeTheyAreCompiled(t *testing.T) {
 		{header + "do: [" + strings.Repeat("0,", 700_000) + "]", "is larger than 256 KiB"},
 	} {
 		var err error
-		if took := allocated(func() { _, err = Parse([]byte(c[0])) }); !strings.Contains(fmt.Sprint(err), c[1]) || took > 400<<20 {
+		if took := testkit.Allocated(func() { _, err = Parse([]byte(c[0])) }); !strings.Contains(fmt.Sprint(err), c[1]) || took > 400<<20 {
 			t.Errorf("%.90s: got %.300v with %d MiB, want %s", c[0][len(header):], err, took>>20, c[1])
 		}
 	}
@@ -259,7 +255,7 @@ func TestADocumentTellsItsMemory(t *testing.T) {
 		var err error
 		var took int
 		d, takes := kept(func() (d *Document) {
-			took = allocated(func() { d, err = ParseDocument([]byte(text), &url.URL{Scheme: "http", Host: "a"}) })
+			took = testkit.Allocated(func() { d, err = ParseDocument([]byte(text), &url.URL{Scheme: "http", Host: "a"}) })
 			return d
 		})
 		switch {
@@ -270,3 +266,6 @@ func TestADocumentTellsItsMemory(t *testing.T) {
 		}
 	}
 }
+
+// hack/test-without-race finds tests by this name.
+const raceEnabled = testkit.RaceEnabled

@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
 )
 
 // stepClock returns a fake clock that advances by the given duration for each step that r executes.
 func stepClock(r *Run, step time.Duration) func() time.Time {
-	return func() time.Time { return epoch.Add(time.Duration(r.meter.steps) * step) }
+	return func() time.Time { return epoch.Add(time.Duration(r.meter.Steps) * step) }
 }
 
 func TestComputingGivesWayInEachTimeSlice(t *testing.T) {
@@ -24,7 +26,7 @@ func TestComputingGivesWayInEachTimeSlice(t *testing.T) {
 			last, longest = clock(), max(longest, clock().Sub(last))
 			return p.Memory >= r.Memory()
 		}
-		if step := r.Advance(clock); step.Fault != nil || longest == 0 || max(longest, clock().Sub(last)) > timeSlice*3/2 {
+		if step := r.Advance(clock); step.Fault != nil || longest == 0 || max(longest, clock().Sub(last)) > meter.TimeSlice*3/2 {
 			t.Errorf("%s: got %.100s, with a slice of %v", task, describe(step), longest)
 		}
 	}
@@ -34,8 +36,8 @@ func TestComputingEndsAtAPauseThatSaysSo(t *testing.T) {
 	t.Parallel()
 	r, _ := mustParse(t, header+"do: [a: {try: [b: {set: 'try last(repeat(1))'}], catch: {}}]").Start("run", Message{})
 	r.GiveWay = func(Pause) bool { return false }
-	if step := r.Advance(stepClock(r, time.Microsecond)); step.Fault == nil || r.meter.steps > 60_000 {
-		t.Errorf("got %s after %d steps", describe(step), r.meter.steps)
+	if step := r.Advance(stepClock(r, time.Microsecond)); step.Fault == nil || r.meter.Steps > 60_000 {
+		t.Errorf("got %s after %d steps", describe(step), r.meter.Steps)
 	}
 }
 
@@ -85,7 +87,7 @@ func TestAnExpressionHoldsLittleMoreThanItIsCharged(t *testing.T) {
 		r, _ := setting(t, `("a\u0001" * 500) as $s | [range(1000)] as $l | INDEX({a: range(100)}; .a) as $o | `+expression).Start("run", Message{})
 		before, holds, charged := heap(), 0, 0
 		r.GiveWay = func(Pause) bool {
-			if charged = r.meter.allocated(); charged < 4<<20 && r.meter.steps < 2_000_000 {
+			if charged = r.meter.Allocated(); charged < 4<<20 && r.meter.Steps < 2_000_000 {
 				return true
 			}
 			holds = heap() - before

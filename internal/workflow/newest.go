@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Move describes the migration of a run to another definition. It is a stored format.
@@ -27,7 +29,7 @@ type Move struct {
 // On error the run is unchanged. On success, discard the run's Effects: the next Advance returns new ones with the same keys.
 func (r *Run) MoveTo(p *Program, how Move) error {
 	if p.Text != r.program.Text {
-		m, root := mover{how, sameField(object(r.program.definition)["use"], object(p.definition)["use"], "authentications")}, r.state.Root.forMove()
+		m, root := mover{how, sameField(values.Object(r.program.definition)["use"], values.Object(p.definition)["use"], "authentications")}, r.state.Root.forMove()
 		if err := m.task(root, r.program.root, p.root); err != nil {
 			return err
 		}
@@ -45,7 +47,7 @@ func (r *Run) Program() *Program { return r.program }
 
 // Version returns the document's version.
 func (p *Program) Version() string {
-	version, _ := scalarText(object(object(p.definition)["document"])["version"])
+	version, _ := values.ScalarText(values.Object(values.Object(p.definition)["document"])["version"])
 	return version
 }
 
@@ -111,7 +113,7 @@ type mover struct {
 }
 
 func sameField(a, b any, name string) bool {
-	return bytes.Equal(encode(object(a)[name]), encode(object(b)[name]))
+	return bytes.Equal(values.Encode(values.Object(a)[name]), values.Encode(values.Object(b)[name]))
 }
 
 func (l list) index(name string) int {
@@ -172,7 +174,7 @@ func (m mover) task(f *frame, from, to *task) error {
 		f.Deadline, f.Left = 0, 0
 	}
 	if _, listens := from.body.(listenTask); listens && f.Items != nil && !sameField(from.definition, to.definition, "listen") {
-		if m.Waiting && slices.Contains(items(f.Items.data), nil) {
+		if m.Waiting && slices.Contains(values.Items(f.Items.data), nil) {
 			return fmt.Errorf("the run has some of the events of the task %s, which listens for others in the newest definition: migrate it when it has all", path)
 		}
 		f.Items, f.Outputs = nil, nil // the filters have changed, so start listening from scratch
@@ -180,7 +182,7 @@ func (m mover) task(f *frame, from, to *task) error {
 	waits := m.Waiting && (f.Arguments != nil || f.Failure != nil || f.Until != 0)
 	switch {
 	case f.Children == nil && f.Items == nil && f.Result == nil && !waits:
-		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
+		if sameKind && bytes.Equal(values.Encode(from.definition), values.Encode(to.definition)) {
 			f.Arguments = nil // evaluate the arguments again, because the workflow's "use" section may have changed
 		} else {
 			f.restart()
@@ -212,7 +214,7 @@ func (f *frame) restart() {
 func (m mover) sameCall(from, to *task) bool {
 	differs := func(field string) bool { return !sameField(from.definition, to.definition, field) }
 	return !slices.ContainsFunc([]string{"input", "with", "emit", "run"}, differs) &&
-		(m.sameLogins || !bytes.Contains(encode(object(from.definition)["with"]), []byte(`"use":`)))
+		(m.sameLogins || !bytes.Contains(values.Encode(values.Object(from.definition)["with"]), []byte(`"use":`)))
 }
 
 // taskKind classifies tasks. A migration can carry a task's saved state over only to a task of the same kind.

@@ -1,7 +1,6 @@
 package workflow
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -11,37 +10,10 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
-
-// Problem is one mistake in a definition.
-type Problem struct {
-	Line    int    // 1-based; 0 if unknown
-	Field   string // such as do[1].charge.with.endpoint
-	Message string
-}
-
-func (p Problem) String() string {
-	return fmt.Sprintf("line %d: %s", p.Line, strings.TrimPrefix(p.Field+": "+p.Message, ": "))
-}
-
-// Problems are all mistakes in a definition, in the order of their lines.
-type Problems []Problem
-
-func (ps Problems) Error() string {
-	lines := make([]string, len(ps))
-	for i, p := range ps {
-		lines[i] = p.String()
-	}
-	return strings.Join(lines, "\n")
-}
-
-// distinct sorts the problems and drops duplicates, which arise because a reusable part is compiled at every reference to it.
-func (ps Problems) distinct() Problems {
-	slices.SortFunc(ps, func(a, b Problem) int {
-		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))
-	})
-	return slices.Compact(ps)
-}
 
 // node is a location in a definition. On invalid data its methods record a problem and return zero values, so that one pass finds
 // all mistakes. They record nothing for an absent field.
@@ -56,14 +28,14 @@ type node struct {
 
 func (n node) problem(format string, args ...any) {
 	n.c.problems = append(n.c.problems, Problem{Line: n.line, Field: n.field, Message: fmt.Sprintf(format, args...)})
-	if len(n.c.problems) < maxProblems {
+	if len(n.c.problems) < faults.MaxProblems {
 		return
 	}
-	if n.c.problems = n.c.problems.distinct(); len(n.c.problems) >= maxProblems {
+	if n.c.problems = n.c.problems.Distinct(); len(n.c.problems) >= faults.MaxProblems {
 		n.c.at = n.place("")
-		panic(abandoned{"there are too many mistakes; the rest was not checked"})
+		panic(meter.Abandoned{Why: "there are too many mistakes; the rest was not checked"})
 	}
-	n.c.spend(cost{steps: 100 * maxProblems})
+	n.c.Spend(meter.Cost{Steps: 100 * faults.MaxProblems})
 }
 
 // refuse records a problem if n is present. It is for fields that the language allows but Sidestep does not support.
@@ -81,7 +53,7 @@ func (n node) child(data any, given bool, field, segment string) node {
 	if given {
 		n.c.at = child.place("")
 	}
-	n.c.spend(cost{steps: 4 + len(field)/64})
+	n.c.Spend(meter.Cost{Steps: 4 + len(field)/64})
 	return child
 }
 
@@ -90,7 +62,7 @@ var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
 func (n node) get(key string) node {
 	members, _ := n.data.(map[string]any)
 	data, given := members[key]
-	return n.child(data, given, memberField(n.field, key), pointerEscapes.Replace(key))
+	return n.child(data, given, values.MemberField(n.field, key), pointerEscapes.Replace(key))
 }
 
 // need is like get, but records a problem if the field is missing.
@@ -116,7 +88,7 @@ func (n node) isString() bool {
 func as[T any](n node, want string) T {
 	data, is := n.data.(T)
 	if n.given && !is {
-		n.problem("want %s, got %s", want, kindOf(n.data))
+		n.problem("want %s, got %s", want, values.KindOf(n.data))
 	}
 	return data
 }
@@ -138,28 +110,17 @@ func (n node) only(known ...string) node {
 			continue
 		}
 		if meant := notation.Nearest(key, slices.Values(known)); meant != "" {
-			n.c.misspelt[memberField(n.field, meant)] = true
+			n.c.misspelt[values.MemberField(n.field, meant)] = true
 		}
-		member.problem("unknown field%s", hint(key, known))
+		member.problem("unknown field%s", faults.Hint(key, known))
 	}
 	return n
-}
-
-// hint returns a suffix for an error about an unknown word. It suggests a close match if there is one, and else lists the known words.
-func hint(word string, known []string) string {
-	if meant := notation.Nearest(word, slices.Values(known)); meant != "" {
-		return fmt.Sprintf("; did you mean %q?", meant)
-	}
-	if len(known) == 0 {
-		return ""
-	}
-	return "; known are " + shorten(strings.Join(known, ", "))
 }
 
 func (n node) items() []node {
 	var items []node
 	for i, data := range as[[]any](n, "a list") {
-		items = append(items, n.child(data, true, itemField(n.field, i), strconv.Itoa(i)))
+		items = append(items, n.child(data, true, values.ItemField(n.field, i), strconv.Itoa(i)))
 	}
 	return items
 }
@@ -192,7 +153,7 @@ func (n node) boolean() bool { return as[bool](n, "true or false") }
 
 // integer reads an integer in the given range. It accepts a quoted number too, because metadata values are often quoted.
 func (n node) integer(lo, hi int) int {
-	text, _ := scalarText(n.data)
+	text, _ := values.ScalarText(n.data)
 	whole, err := json.Number(text).Int64()
 	if n.given && (err != nil || whole < int64(lo) || whole > int64(hi)) {
 		n.problem("want a whole number from %d to %d", lo, hi)
@@ -204,7 +165,7 @@ func (n node) integer(lo, hi int) int {
 func (n node) oneOf(allowed ...string) string {
 	word := n.text()
 	if n.isString() && !slices.Contains(allowed, word) {
-		n.problem("unknown value %.40q%s", word, hint(word, allowed))
+		n.problem("unknown value %.40q%s", word, faults.Hint(word, allowed))
 	}
 	return word
 }
@@ -215,7 +176,7 @@ func (n node) declared(section string) node {
 	entry := all.get(n.text())
 	if n.isString() && !entry.given {
 		names, _ := all.data.(map[string]any)
-		n.problem("use.%s has no %.40q%s", section, n.data, hint(n.text(), slices.Sorted(maps.Keys(names))))
+		n.problem("use.%s has no %.40q%s", section, n.data, faults.Hint(n.text(), slices.Sorted(maps.Keys(names))))
 	}
 	return entry
 }

@@ -10,6 +10,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // client fetches tokens with the OAuth 2.0 client credentials grant (RFC 6749, 4.4). docs/design/payloads-and-http.md explains
@@ -31,7 +35,7 @@ const (
 var clientChoices = map[string][]string{
 	"grant":                 {clientCredentials},
 	"client.authentication": {"client_secret_post", secretInHeader},
-	"request.encoding":      {formType, "application/json"},
+	"request.encoding":      {requests.FormType, "application/json"},
 }
 
 func (c *compiler) clientFields(n node, kind string) (fields objectTemplate) {
@@ -76,7 +80,7 @@ func (r *resolution) setClient(l login, fields map[string]string) error {
 			return ConfigurationError("the %s of the login must be %s", path, strings.Join(choices, " or "))
 		}
 	}
-	if _, err := parseURL(fields["authority"]); err != nil { // do not return err: it quotes the value, which may be a misplaced secret
+	if _, err := requests.ParseURL(fields["authority"]); err != nil { // do not return err: it quotes the value, which may be a misplaced secret
 		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
 	}
 	// Strip the OIDC discovery path (/.well-known/...), because the workflow language's documentation includes it in "authority".
@@ -141,7 +145,7 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	if err != nil {
 		return Token{}, err
 	}
-	headers := map[string]any{"accept": "application/json", "content-type": cmp.Or(c.fields["request.encoding"], formType)}
+	headers := map[string]any{"accept": "application/json", "content-type": cmp.Or(c.fields["request.encoding"], requests.FormType)}
 	body := map[string]any{"grant_type": clientCredentials}
 	if c.fields["client.authentication"] == secretInHeader {
 		headers["authorization"] = c.authorization()
@@ -166,14 +170,14 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	}
 	token, _ := answer["access_token"].(string)
 	kind, _ := answer["token_type"].(string)
-	if token == "" || len(token) > maxToken || checkField("authorization", token) != nil || !isBearer(kind) {
+	if token == "" || len(token) > maxToken || requests.CheckField("authorization", token) != nil || !isBearer(kind) {
 		return Token{}, authenticationError("the answer of the token endpoint has no access_token of the type Bearer")
 	}
 	if issuer, known := c.issuerOf(token); known && c.fields["issuers"] != "" && !c.lists(issuer) {
 		return Token{}, authenticationError("the token is from %.200q, which is not among the issuers of the login", a.Mask.Text(issuer))
 	}
 	life := usualTokenLife
-	text, _ := scalarText(answer["expires_in"]) // some servers send the number as a string
+	text, _ := values.ScalarText(answer["expires_in"]) // some servers send the number as a string
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil && seconds >= 0 {
 		life = time.Duration(min(seconds, MaxLife.Seconds()) * float64(time.Second))
 	}
@@ -185,8 +189,8 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 func (c *client) issuerOf(token string) (issuer string, known bool) {
 	if parts := strings.Split(token, "."); len(parts) == 3 {
 		payload, _ := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
-		if claims, _ := decode(payload); object(claims) != nil {
-			return textOf(object(claims)["iss"]), true
+		if claims, _ := values.Decode(payload); values.Object(claims) != nil {
+			return values.TextOf(values.Object(claims)["iss"]), true
 		}
 	}
 	if c.issuer == nil {
@@ -214,7 +218,7 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 	issuer, _ := answer["issuer"].(string)
 	c.issuer = &issuer
 	endpoint, _ := answer["token_endpoint"].(string)
-	switch u, bad := parseURL(endpoint); {
+	switch u, bad := requests.ParseURL(endpoint); {
 	case bad != nil:
 		return "", authenticationError("the authority names no token_endpoint")
 	case u.Scheme == "http" && strings.HasPrefix(strings.ToLower(c.authority), "https:"):
@@ -235,16 +239,16 @@ func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 
 // callAuthority sends a request to the authorization server and returns the JSON object in the response.
 func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments map[string]any) (map[string]any, error) {
-	r, err := newRequest(arguments, nil)
+	r, err := requests.New(arguments, nil)
 	if err != nil {
 		return nil, err
 	}
-	o, err := send(r)
+	o, err := send(callRequest(r))
 	if err != nil {
 		return nil, err
 	}
-	data, _ := decode(o.Data) // ignore invalid JSON here: the caller then reports that fields are missing
-	answer := object(data)
+	data, _ := values.Decode(o.Data) // ignore invalid JSON here: the caller then reports that fields are missing
+	answer := values.Object(data)
 	if o.Status > 299 {
 		code, _ := answer["error"].(string)
 		description, _ := answer["error_description"].(string)
@@ -252,7 +256,7 @@ func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments 
 			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, shownPath(r.URL), o.Status, code, description))))
 		if refused := o.Status == 400 || o.Status == 401 || o.Status == 403; !refused {
 			// Report at least 500. Otherwise a catch could mistake the authorization server's 404 for a 404 from the called API.
-			fault.Type, fault.Status = standardTypes+"communication", max(o.Status, 500)
+			fault.Type, fault.Status = faults.StandardTypes+"communication", max(o.Status, 500)
 		}
 		return nil, fault
 	}
@@ -260,7 +264,7 @@ func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments 
 }
 
 func authenticationError(format string, args ...any) *Error {
-	return newError(standardTypes+"authentication", 401, noToken, format, args...)
+	return faults.New(faults.StandardTypes+"authentication", 401, faults.NoToken, format, args...)
 }
 
 // isBearer reports whether a token_type means a bearer token. Apigee and eBay have names of their own for it.

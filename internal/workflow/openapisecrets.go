@@ -24,34 +24,27 @@ func HasSecretParameter(text string) bool {
 	return err == nil && p.secretParameter
 }
 
-// placeSecrets puts each parameter that reads a secret into the headers or the query, as the operation declares. It returns the
-// names of these parameters.
-func (c *operationCall) placeSecrets(declared []parameter) (placed map[string]bool, _ error) {
-	if c.credentials == nil || c.credentials.template.headers == nil {
-		return nil, nil
+// parameters returns the parameters of an OpenAPI call that read a secret. t may be nil.
+func (t *credentialsTemplate) parameters() objectTemplate {
+	if t == nil {
+		return nil
 	}
-	placed = map[string]bool{}
-	places := map[string]objectTemplate{}
-	secret, _ := c.credentials.template.headers.(objectTemplate)
-	for _, m := range secret {
-		var known []string
-		found := false
-		for _, p := range declared {
-			if known = append(known, p.name); p.name != m.key && (p.in != "header" || !strings.EqualFold(p.name, m.key)) {
-				continue
-			}
-			if p.in != "header" && p.in != "query" {
-				return nil, ConfigurationError("the parameter %s reads a secret, which only a header or the query can carry; the operation %s has it in: %s. Use call: http", p.name, c.id, p.in)
-			}
-			places[p.in], placed[p.name], found = append(places[p.in], m), true, true
-		}
-		if !found {
-			return nil, ConfigurationError("the parameter %.60q reads a secret, and the operation %s has no header, query parameter or API key of that name%s",
-				m.key, c.id, hint(m.key[:min(len(m.key), 128)], known))
-		}
+	secret, _ := t.headers.(objectTemplate)
+	return secret
+}
+
+// placed returns c with its parameters divided between the headers and the query; see openapi.Request.SecretsIn.
+func (c *Credentials) placed(secretsIn map[string][]int) *Credentials {
+	if secretsIn == nil {
+		return c
 	}
-	t, credentials := *c.credentials.template, *c.credentials
-	t.headers, t.query, credentials.template = places["header"], places["query"], &t
-	c.credentials = &credentials
-	return placed, nil
+	in := func(place string) (members objectTemplate) {
+		for _, i := range secretsIn[place] {
+			members = append(members, c.template.parameters()[i])
+		}
+		return members
+	}
+	t, credentials := *c.template, *c
+	t.headers, t.query, credentials.template = in("header"), in("query"), &t
+	return &credentials
 }

@@ -14,9 +14,11 @@ func callWithParameters(parameters string) string {
 
 func TestSecretsInParametersOfOperations(t *testing.T) {
 	t.Parallel()
-	d, err := ParseDocument([]byte(version31+`security: [{h: [], q: [], c: []}]
+	d, err := ParseDocument([]byte(`openapi: 3.1.0
+security: [{h: [], q: [], c: []}]
 components: {securitySchemes: {h: {type: apiKey, in: header, name: X-Key}, q: {type: apiKey, in: query, name: key}, c: {type: apiKey, in: cookie, name: session}}}
-`+operationWith("parameters: [{name: pin, in: header, required: true}], requestBody: {content: {application/json: {}}}")), &url.URL{Scheme: "http", Host: "a"})
+paths: {/p: {post: {operationId: it, parameters: [{name: pin, in: header, required: true}], requestBody: {content: {application/json: {}}}}}}
+`), &url.URL{Scheme: "http", Host: "a"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // A task's path is its name prefixed with the names of its enclosing tasks: "deliver/both/ship", or "deliver/catch/refund" in a
@@ -40,11 +42,11 @@ func (p *Program) Outline() []Outlined {
 		if t.path == "" {
 			continue
 		}
-		fields, route := object(t.definition), routeOf(t.pointer)
+		fields, route := values.Object(t.definition), routeOf(t.pointer)
 		o := Outlined{
 			Path: t.path, Name: t.name, Parent: pathOf(route[:len(route)-1]), List: route[len(route)-1].list,
 			Conditional: t.when != nil, Then: string(t.then), Cases: casesOf(fields),
-			Competes: object(fields["fork"])["compete"] == true, Retries: object(fields["catch"])["retry"] != nil,
+			Competes: values.Object(fields["fork"])["compete"] == true, Retries: values.Object(fields["catch"])["retry"] != nil,
 		}
 		o.Kind = kindFields[slices.IndexFunc(kindFields, func(kind []string) bool { _, is := fields[kind[0]]; return is })][0]
 		o.Calls, _ = fields["call"].(string)
@@ -80,12 +82,12 @@ func (p *Program) TargetsOf(path string) (names []string) {
 func casesOf(fields map[string]any) (all []Case) {
 	items, _ := fields["switch"].([]any)
 	for _, item := range items {
-		for name, one := range object(item) {
-			then, _ := object(one)["then"].(string)
-			all = append(all, Case{Name: name, Then: then, Default: object(one)["when"] == nil})
+		for name, one := range values.Object(item) {
+			then, _ := values.Object(one)["then"].(string)
+			all = append(all, Case{Name: name, Then: then, Default: values.Object(one)["when"] == nil})
 		}
 	}
-	if then, given := object(fields["catch"])["then"].(string); given {
+	if then, given := values.Object(fields["catch"])["then"].(string); given {
 		all = append(all, Case{Name: "catch", Then: then})
 	}
 	return all

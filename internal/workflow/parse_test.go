@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/openapi"
 )
 
 var mistakes = []struct{ text, want string }{
@@ -78,7 +80,7 @@ paths:
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := d.Request(&Operation{id: "update", parameters: map[string]any{"id": 7, "tag": []any{"x", "y"}, "name": "Rex"}})
+	r, err := d.Request(&Operation{call: openapi.Operation{ID: "update", Parameters: map[string]any{"id": 7, "tag": []any{"x", "y"}, "name": "Rex"}}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,11 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/validation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Program is a compiled definition. It does not change, and any number of runs may use it at once.
@@ -84,7 +89,8 @@ func (n node) place(name string) Place { return Place{Line: n.line, Field: n.fie
 
 // compiler is the state of one compilation.
 type compiler struct {
-	loading
+	meter.Loading
+	schemas  validation.Compiler
 	at       Place // most recently visited field
 	program  *Program
 	root     node
@@ -116,17 +122,17 @@ func Parse(text []byte) (*Program, error) {
 
 // FromYAML is like Parse for an already parsed document. env overrides the document's $env values.
 func FromYAML(document *yaml.Node, env map[string]string) (*Program, error) {
-	y := yamlReader{lines: map[string]int{"": document.Line}, remaining: MaxDefinition}
-	definition := y.read(document, "", 0)
-	if y.problems = append(y.problems, overrideEnv(definition, env, y.lines)...); len(y.problems) > 0 {
-		return nil, y.problems
+	y := values.YAMLReader{Lines: map[string]int{"": document.Line}, Remaining: MaxDefinition}
+	definition := y.Read(document, "", 0)
+	if y.Problems = append(y.Problems, overrideEnv(definition, env, y.Lines)...); len(y.Problems) > 0 {
+		return nil, y.Problems
 	}
-	return compile(definition, y.lines)
+	return compile(definition, y.Lines)
 }
 
 // Compile rebuilds a Program from its Text.
 func Compile(text string) (*Program, error) {
-	definition, err := decode([]byte(text))
+	definition, err := values.Decode([]byte(text))
 	if err != nil {
 		return nil, fmt.Errorf("read definition: %w", err)
 	}
@@ -134,7 +140,7 @@ func Compile(text string) (*Program, error) {
 }
 
 func compile(definition any, lines map[string]int) (*Program, error) {
-	p := &Program{Text: string(encode(definition)), definition: definition}
+	p := &Program{Text: string(values.Encode(definition)), definition: definition}
 	c := &compiler{program: p, lines: lines, misspelt: map[string]bool{}, functions: map[string]*function{}}
 	c.root = node{c: c, data: definition, given: true, line: lines[""]}
 	if len(p.Text) > MaxDefinition {
@@ -142,18 +148,18 @@ func compile(definition any, lines map[string]int) (*Program, error) {
 	} else if whole, err := newValue(definition, "it"); err != nil {
 		c.root.problem("%v", err)
 	} else {
-		c.spent.bytes = len(p.Text) + whole.memory
+		c.Spent.Bytes = len(p.Text) + whole.memory
 		c.guarded(func() { c.workflow(c.root) })
 	}
 	if len(c.problems) == 0 {
 		p.Digest = shortHash(p.Text)
-		p.memory = c.spent.bytes + taskBytes*len(p.tasks)
+		p.memory = c.Spent.Bytes + taskBytes*len(p.tasks)
 		if lines != nil {
 			p.findCatchTraps()
 		}
 		return p, nil
 	}
-	return nil, c.problems.distinct()
+	return nil, c.problems.Distinct()
 }
 
 func (c *compiler) workflow(n node) {
@@ -184,7 +190,7 @@ func (c *compiler) workflow(n node) {
 func (c *compiler) document(n node) {
 	n.only("dsl", "namespace", "name", "version", "title", "summary", "tags", "metadata")
 	if dsl := n.need("dsl"); dsl.given {
-		if version, _ := scalarText(dsl.data); !strings.HasPrefix(version+".", "1.0.") {
+		if version, _ := values.ScalarText(dsl.data); !strings.HasPrefix(version+".", "1.0.") {
 			dsl.problem("want version 1.0 of the language, such as '1.0.3'")
 		}
 	}
@@ -203,7 +209,7 @@ func (c *compiler) use(n node) {
 	for _, entry := range n.get("functions").members() {
 		c.function(entry)
 	}
-	c.variables = []string{anyVariable} // accept any variable below, because the scope depends on the task that uses the entry
+	c.variables = []string{jq.AnyVariable} // accept any variable below, because the scope depends on the task that uses the entry
 	for _, entry := range n.get("authentications").members() {
 		c.login(entry)
 	}
@@ -217,4 +223,26 @@ func (c *compiler) use(n node) {
 		c.timeout(entry)
 	}
 	c.variables = nil
+}
+
+// CheckLength rejects a file that is too large to parse. Any definition that fits in MaxDefinition bytes as JSON passes.
+func CheckLength(text []byte) error {
+	if values.YAMLNodes(text) > MaxDefinition+MaxDefinition/4 {
+		return fmt.Errorf("is larger than %d KiB", MaxDefinition>>10)
+	}
+	return nil
+}
+
+// guarded calls compile, and turns a panic of type abandoned into a Problem.
+func (c *compiler) guarded(compile func()) {
+	defer func() {
+		switch end := recover().(type) {
+		case nil:
+		case meter.Abandoned:
+			c.problems = append(c.problems, Problem{Line: c.at.Line, Field: c.at.Field, Message: end.Why})
+		default:
+			panic(end)
+		}
+	}()
+	compile()
 }

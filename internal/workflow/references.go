@@ -13,39 +13,16 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
-
-// A run can pass data from one call to another without reading it. Such data is a File, and expressions see only a reference:
-//
-//	{sidestepReference: ID, size, contentType, sha256}
-//
-// The ID is only looked up in the run's own list of files, so a forged or copied reference gives access to nothing.
-
-// KeepKey is the metadata key for passing data by reference, as a File. On a call it applies to the response, and on the document
-// to the run's input.
-const KeepKey = ownPrefix + "keep"
 
 const (
-	referenceField = "sidestepReference"
-	maxFiles       = 4096
-	fileBytes      = 768 // estimated memory per File
+	maxFiles  = 4096
+	fileBytes = 768 // estimated memory per File
 )
-
-// File describes data that a run passes on by reference. The description is saved with the run.
-type File struct {
-	ID          string `json:"id,omitempty"`
-	Size        int64  `json:"size"`
-	ContentType string `json:"contentType,omitempty"`
-	SHA256      string `json:"sha256"`
-	// Claim tells the FileStore where the data is.
-	Claim string `json:"claim"`
-	// Shared is set if a stored event may need the data after the run has ended.
-	Shared bool `json:"shared,omitempty"`
-	// LinkedUntil is when the file's last signed URL expires.
-	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
-	// Data holds the file's content when there is no FileStore, as in a test. It is not serialized, because those runs are never saved.
-	Data []byte `json:"-"`
-}
 
 // FileStore is a run's interface to the store that holds its files. Its methods do no I/O.
 type FileStore interface {
@@ -53,12 +30,6 @@ type FileStore interface {
 	SignedURL(f *File, from time.Time, life time.Duration) (url string, until time.Time, _ error)
 	// StoresEvents reports whether events sent to target are stored, in which case they may outlive the run.
 	StoresEvents(target string) bool
-}
-
-// Insert is a file to be spliced into Request.Body at the byte offset At.
-type Insert struct {
-	At int
-	File
 }
 
 // HasKeep reports whether a definition in JSON (Program.Text) passes any data by reference, using KeepKey.
@@ -72,8 +43,8 @@ func KeepsInput(text string) bool {
 	if !HasKeep(text) {
 		return false
 	}
-	definition, _ := decode([]byte(text))
-	return object(object(object(definition)["document"])["metadata"])[KeepKey] != nil
+	definition, _ := values.Decode([]byte(text))
+	return values.Object(values.Object(values.Object(definition)["document"])["metadata"])[KeepKey] != nil
 }
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
@@ -143,7 +114,7 @@ func (r *Run) addFile(m *Message, key string) error {
 		sum := sha256.Sum256(m.Data)
 		f = File{Size: int64(len(m.Data)), ContentType: m.ContentType, SHA256: hex.EncodeToString(sum[:]), Data: m.Data}
 	}
-	f.ID, f.ContentType = shortHash(r.state.ID+" "+key+" "+f.SHA256), cmp.Or(shorten(f.ContentType), bytesType)
+	f.ID, f.ContentType = shortHash(r.state.ID+" "+key+" "+f.SHA256), cmp.Or(faults.Shorten(f.ContentType), requests.BytesType)
 	if m.File = r.file(f.ID); m.File != nil {
 		return nil
 	}
@@ -166,46 +137,23 @@ func (r *Run) readMail(l *Mail, p *promise) error {
 	return nil
 }
 
-func (f *File) reference() map[string]any {
-	return map[string]any{referenceField: f.ID, "size": int(f.Size), "contentType": f.ContentType, "sha256": f.SHA256}
-}
-
-// isReference reports whether data is a file reference. An object with extra fields does not count as one, because replacing it
-// by the file would lose those fields.
-func isReference(data any) bool {
-	members := object(data)
-	if members[referenceField] == nil {
-		return false
-	}
-	for name := range members {
-		if name != referenceField && name != "size" && name != "contentType" && name != "sha256" {
-			return false
-		}
-	}
-	return true
-}
-
-// fileSet describes the files that some data refers to, keyed by ID. Its entries are copies, so any goroutine may read it. A nil set means
-// that the workflow uses no files, so nothing in the data is treated as a file reference.
-type fileSet map[string]File
-
 // filesOf returns the files that data refers to, searching at most depth levels deep.
-func (r *Run) filesOf(data any, depth int) fileSet {
+func (r *Run) filesOf(data any, depth int) requests.FileSet {
 	if !r.mayHaveFiles() {
 		return nil
 	}
-	set := fileSet{}
+	set := requests.FileSet{}
 	var visit func(data any, depth int)
 	visit = func(data any, depth int) {
-		if isReference(data) {
-			if f := r.file(textOf(object(data)[referenceField])); f != nil {
+		if requests.IsReference(data) {
+			if f := r.file(values.TextOf(values.Object(data)[requests.ReferenceField])); f != nil {
 				set[f.ID] = *f
 			}
 		} else if depth > 0 {
-			for _, member := range object(data) {
+			for _, member := range values.Object(data) {
 				visit(member, depth-1)
 			}
-			for _, item := range items(data) {
+			for _, item := range values.Items(data) {
 				visit(item, depth-1)
 			}
 		}
@@ -217,66 +165,32 @@ func (r *Run) filesOf(data any, depth int) fileSet {
 // deepestReference is how deep to search a call's arguments for file references. The deepest is parameters.body.FIELD[].content.
 const deepestReference = 5
 
-func (s fileSet) isReference(data any) bool { return s != nil && isReference(data) }
-
-// find returns the file that data refers to, or nil if data is not a reference. The reference's content type overrides the file's.
-func (s fileSet) find(data any) (*File, error) {
-	if !s.isReference(data) {
-		return nil, nil
-	}
-	f, found := s[textOf(object(data)[referenceField])]
-	if !found {
-		return nil, validationError("the reference is not of this run: another run gets the data only as its whole input, or by signed_url")
-	}
-	f.ContentType = cmp.Or(shorten(textOf(object(data)["contentType"])), f.ContentType)
-	if err := checkField("content-type", f.ContentType); err != nil {
-		return nil, err
-	}
-	return &f, nil
-}
-
-// setFile uses f as the entire request body.
-func (r *Request) setFile(f *File) error {
-	if given := strings.ToLower(r.Header["content-type"]); mediaTypeOf(given) == multipartType && !strings.Contains(given, "boundary") {
-		return expressionError("the body is a reference, but for %s it must be an object with the parts, such as {file: ${ . }}", multipartType)
-	}
-	r.Header["content-type"] = cmp.Or(r.Header["content-type"], f.ContentType)
-	if r.Body = f.Data; f.Claim != "" {
-		r.Inserts = []Insert{{File: *f}}
-	}
-	return nil
-}
-
 // withoutFile checks whether the event's data is a file reference. If so, it sets e.File and returns the event without its data.
 func withoutFile(e *Effect, event map[string]any) (_ map[string]any, err error) {
-	if e.File, err = e.files.find(event["data"]); e.File != nil {
+	if e.File, err = e.files.Find(event["data"]); e.File != nil {
 		event = maps.Clone(event)
 		delete(event, "data")
 	}
 	return event, err
 }
 
-// signedURL implements the jq function signed_url. life is a duration, or nil for the default.
-func (m *meter) signedURL(reference, life any) any {
-	r := m.run
-	if r == nil || r.program == nil {
-		return errors.New("signed_url is not for filters, nor beside $secrets: call it in an earlier task")
-	}
-	f := r.file(textOf(object(reference)[referenceField]))
+// SignedURL implements the jq function signed_url. life is a duration, or nil for the default.
+func (r meteredRun) SignedURL(reference, life any) any {
+	f := r.file(values.TextOf(values.Object(reference)[requests.ReferenceField]))
 	if f == nil {
-		return errors.New("signed_url wants a reference of this run, as " + KeepKey + " gives it, and got " + kindOf(reference))
+		return errors.New("signed_url wants a reference of this run, as " + KeepKey + " gives it, and got " + values.KindOf(reference))
 	}
-	if err := m.charge(cost{steps: 100 + len(r.state.Files)/8, bytes: 2 << 10}); err != nil {
+	if err := r.meter.Charge(meter.Cost{Steps: 100 + len(r.state.Files)/8, Bytes: 2 << 10}); err != nil {
 		return err
 	}
-	valid, err := notation.ParseDuration(textOf(life))
+	valid, err := notation.ParseDuration(values.TextOf(life))
 	switch {
 	case life != nil && (err != nil || valid < time.Second || valid > MaxLife):
 		return errors.New(`signed_url wants a time from 1s to 366d, such as "2h" or "3d"`)
 	case r.FileStore == nil:
 		return "https://sidestep.invalid/claims/" + f.SHA256
 	}
-	r.meter.usedNow = true
+	r.meter.UsedNow = true
 	url, until, err := r.FileStore.SignedURL(f, r.now.UTC(), valid)
 	if err != nil {
 		return err

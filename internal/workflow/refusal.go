@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"strconv"
 	"strings"
-)
 
-// Refusal is the HTTP error response that caused an Error. A workflow can read it only inside a catch. It is saved with the run, in a field
-// that earlier releases ignore.
-type Refusal struct {
-	Body   string            `json:"body,omitempty"`
-	Header map[string]string `json:"header,omitempty"`
-}
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
+)
 
 // MaxRefusal bounds the body of a Refusal, in bytes.
 const MaxRefusal = 64 << 10
@@ -23,8 +19,8 @@ func (o *Outcome) refusal(highest int) error {
 	}
 	text := bytes.TrimPrefix(o.UTF8(), []byte("\ufeff"))
 	start := func(maxBytes int) string { return strings.TrimSpace(string(text[:min(len(text), maxBytes)])) }
-	fault := newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s", start(maxDetail))
-	fault.Refusal = &Refusal{Body: strings.Clone(strings.ToValidUTF8(start(MaxRefusal), "")), Header: map[string]string{}}
+	fault := faults.New(faults.StandardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s", start(faults.MaxDetail))
+	fault.Refusal = &faults.Refusal{Body: strings.Clone(strings.ToValidUTF8(start(MaxRefusal), "")), Header: map[string]string{}}
 	for name, value := range o.Header {
 		if name != "set-cookie" { // leave out cookies: they may hold a session, and catches often forward the whole error
 			fault.Refusal.Header[strings.ToValidUTF8(name, "")] = strings.ToValidUTF8(value, "\ufffd")
@@ -34,11 +30,11 @@ func (o *Outcome) refusal(highest int) error {
 }
 
 // refusalMemory returns the bytes that the error's Refusal takes. e may be nil.
-func (e *Error) refusalMemory() int {
+func refusalMemory(e *Error) int {
 	if e == nil || e.Refusal == nil {
 		return 0
 	}
-	memory := len(e.Refusal.Body) + objectBytes(len(e.Refusal.Header))
+	memory := len(e.Refusal.Body) + values.ObjectBytes(len(e.Refusal.Header))
 	for name, value := range e.Refusal.Header {
 		memory += len(name) + len(value)
 	}
@@ -48,6 +44,6 @@ func (e *Error) refusalMemory() int {
 // refusalMemory returns the bytes of all error responses that the run holds. They are limited separately from the run's data, so
 // that a run that catches many large error pages at once does not fail.
 func (r *Run) refusalMemory() (memory int) {
-	r.state.Root.walk(func(f *frame) { memory += f.Failure.refusalMemory() + f.Caught.refusalMemory() })
+	r.state.Root.walk(func(f *frame) { memory += refusalMemory(f.Failure) + refusalMemory(f.Caught) })
 	return memory
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
 )
 
 // twins starts two identical runs. The first records its inputs. The second is in a Replayer whose clock is 100 hours ahead.
@@ -72,7 +74,7 @@ func TestAReplayHasTheTimesOfALongComputationAndOfAQueue(t *testing.T) {
 	t.Parallel()
 	r, p := twins(t, `[a: {set: '${ [now, ([range(900)] | add)] }'}, b: {timeout: {after: PT5S}, `+post("/", "[.[0] < now, now]")+`}]`)
 	now := epoch
-	clock := func() time.Time { now = now.Add(timeSlice); return now }
+	clock := func() time.Time { now = now.Add(meter.TimeSlice); return now }
 	step := r.Advance(clock)
 	follows(t, p)(r, step)
 	e := step.Effects[0]

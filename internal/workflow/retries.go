@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // RetryKey is the metadata key that sets Retries for all calls inside a task or document. The innermost setting wins.
@@ -48,7 +50,7 @@ func (n node) pause() *time.Duration {
 	if !n.given {
 		return nil
 	}
-	text, _ := scalarText(n.data)
+	text, _ := values.ScalarText(n.data)
 	n.slip(notation.MonthWarning(text))
 	d, err := notation.ParseISODuration(text)
 	if err != nil || d > MaxLife {
@@ -69,7 +71,7 @@ func (o *Outcome) fault() (fault *Error) {
 // MayPass reports whether the failure may be transient and can be retried: no response, 408, 429 or 5xx.
 func (o *Outcome) MayPass() bool {
 	f := o.fault()
-	return f != nil && (f.Type == standardTypes+"communication" || f.Type == standardTypes+"timeout") &&
+	return f != nil && (f.Type == faults.StandardTypes+"communication" || f.Type == faults.StandardTypes+"timeout") &&
 		(f.Status == 408 || f.Status == 429 || f.Status >= 500)
 }
 
@@ -83,7 +85,7 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	fault := *shared
 	fault.Instance = e.pointer
 	r.startMeter(clock)
-	defer r.meter.leaveGate()
+	defer r.meter.LeaveGate()
 	for at := e.try; at != nil; at = at.scope.try {
 		if at.task.body.(tryTask).wouldTake(*at, &fault) {
 			return true
@@ -95,10 +97,10 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 // wouldTake reports whether t would catch the fault. It also returns true if the catch's condition fails to evaluate. The run then reaches
 // the broken condition and reports it at once.
 func (t tryTask) wouldTake(at activation, fault *Error) bool {
-	if !t.filter.matches(fault) {
+	if !t.filter.Matches(fault) {
 		return false
 	}
-	at.scope = at.scope.with(t.as, fault.data())
+	at.scope = at.scope.with(t.as, errorData(fault))
 	takes, err := t.catches.holds(&at)
 	if err == nil && takes && t.onlyRetries() {
 		takes, err = t.retry.holds(&at)

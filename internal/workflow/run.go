@@ -2,11 +2,15 @@ package workflow
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Run is one execution of a Program. It belongs to one goroutine at a time.
@@ -46,7 +50,7 @@ type Run struct {
 
 	// The fields below are reset by each Advance.
 	now     time.Time
-	meter   meter
+	meter   jq.Meter
 	step    Step
 	waiting int    // number of waiting branches
 	opening moment // send time of the late answer or event that is being processed, or 0
@@ -108,7 +112,7 @@ func (r *Run) Advance(clock func() time.Time) Step {
 }
 
 func (r *Run) advance() Step {
-	defer r.meter.leaveGate()
+	defer r.meter.LeaveGate()
 	r.tape.ticks = 0
 	r.dropMail()
 	var output *value
@@ -133,17 +137,17 @@ func (r *Run) advance() Step {
 	}
 	var file *File
 	if err == nil {
-		file, err = r.filesOf(output.data, 0).find(output.data)
+		file, err = r.filesOf(output.data, 0).Find(output.data)
 	}
 	var fault *Error
 	if !errors.As(err, &fault) {
-		r.meter.needs(writingCopies * output.memory)
-		text, err := encodeWhole(output.data, "the output")
+		r.meter.Needs(meter.WritingCopies * output.memory)
+		text, err := values.EncodeWhole(output.data, "the output")
 		if !errors.As(err, &fault) {
 			return Step{Output: text, OutputFile: file}
 		}
 	}
-	r.ledger.totals, r.ledger.tails = nil, tails{} // clear these caches, which could keep a rejected result in memory
+	r.ledger.totals, r.ledger.tails = nil, jq.Tails{} // clear these caches, which could keep a rejected result in memory
 	// The run has failed, but may be resumed later. Prepare for that: timeouts must start over, and calls that were waiting for a callback
 	// must be sent again.
 	r.state.Root.walk(func(f *frame) {
@@ -158,15 +162,24 @@ func (r *Run) advance() Step {
 			l.Opened = 0
 		}
 	}
-	if fault.task == "" {
+	if fault.Task == "" {
 		return Step{Fault: fault}
 	}
-	return Step{Fault: fault, Tasks: []string{fault.task}}
+	return Step{Fault: fault, Tasks: []string{fault.Task}}
 }
 
+// meteredRun implements meter.Run and jq.Signer.
+type meteredRun struct{ *Run }
+
+func (r meteredRun) Gate() Gate       { return r.Run.Gate }
+func (r meteredRun) GiveWay() GiveWay { return r.Run.GiveWay }
+
 func (r *Run) startMeter(clock func() time.Time) {
-	r.meter = meter{Context: context.Background(), clock: clock, read: clock(), run: r}
-	r.now = r.meter.read.Truncate(time.Millisecond)
+	r.meter = jq.Meter{Meter: meter.New(clock, meteredRun{r})}
+	if r.program != nil {
+		r.meter.Signer = meteredRun{r}
+	}
+	r.now = r.meter.Read.Truncate(time.Millisecond)
 }
 
 // activation is a task being executed, together with its saved progress (frame). It lasts for one call of Advance.
@@ -251,7 +264,7 @@ func (at *activation) run() (*value, error) {
 	}
 	at.step = before // the task has ended, so drop the pending effects of its branches
 	if fault := (*Error)(nil); errors.As(err, &fault) {
-		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
+		fault.Instance, fault.Task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.Task, at.scope.task)
 		// Forget the failed task's call, so that it is sent again if the run is resumed. Make an exception if we already have a result that
 		// is hard to get again: the call must not be repeated, or was answered through a callback.
 		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil {
@@ -290,7 +303,7 @@ func (at *activation) begin() (wanted bool, err error) {
 		return false, LimitError("the run has begun more than %d tasks without a wait between them", maxTasks)
 	}
 	const stepsOfATask = 20
-	if err := at.meter.spend(stepsOfATask, 0); err != nil {
+	if err := at.meter.Spend(stepsOfATask, 0); err != nil {
 		return false, err
 	}
 	at.tick()
@@ -354,7 +367,7 @@ func (at *activation) within(limit *span, deadline *moment) error {
 		*deadline = momentOf(at.now.Add(d))
 	}
 	if at.hasCome(*deadline) {
-		return timeoutError("it was not done by %s", deadline.time().Format(time.RFC3339Nano))
+		return faults.TimeoutError("it was not done by %s", deadline.time().Format(time.RFC3339Nano))
 	}
 	at.wakeAt(*deadline)
 	return nil

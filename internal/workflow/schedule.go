@@ -3,6 +3,8 @@ package workflow
 import (
 	"cmp"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // Schedule describes the times and events that start runs automatically.
@@ -50,7 +52,7 @@ func (c *compiler) schedule(n node) (s Schedule) {
 	}
 	on.get("all").refuse("let a Trigger join the events, with this workflow as its subscriber")
 	on.get("until").refuse("each event starts one run")
-	if on.isObject() && len(object(on.data)) == 0 || on.get("one").given && on.get("any").given {
+	if on.isObject() && len(values.Object(on.data)) == 0 || on.get("one").given && on.get("any").given {
 		on.problem("want one of one and any")
 	}
 	place := on.place("")
@@ -80,7 +82,7 @@ func (c *compiler) eventFilter(n node) map[string]string {
 	n.only("with", "correlate").get("correlate").refuse("each event starts one run")
 	filter := map[string]string{}
 	for name, attribute := range n.need("with").members() {
-		text, isScalar := scalarText(attribute.data)
+		text, isScalar := values.ScalarText(attribute.data)
 		if name == "data" || !isScalar || isExpression(text) {
 			attribute.refuse("only attributes with fixed values choose events; decide by the data in the first task")
 		} else if !attributeName.MatchString(name) {

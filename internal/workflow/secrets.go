@@ -2,13 +2,18 @@ package workflow
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/jq"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // A run's state never contains a secret. The parts of a call that may read secrets stay unevaluated until the request is sent:
@@ -38,20 +43,20 @@ func (c *compiler) declareSecrets(n node) {
 // checkSecret records a problem at n if name is not declared in use.secrets.
 func (c *compiler) checkSecret(n node, name string) {
 	if !slices.Contains(c.program.Secrets, name) {
-		n.problem("use.secrets has no %.40q%s", name, hint(name, c.program.Secrets))
+		n.problem("use.secrets has no %.40q%s", name, faults.Hint(name, c.program.Secrets))
 	}
 }
 
 // secretsOf returns the names of the secrets that the expression at n reads.
 func (c *compiler) secretsOf(n node, e *expression) (names []string) {
-	if !slices.Contains(e.variables, secretsVariable) {
+	if !slices.Contains(e.Variables, secretsVariable) {
 		return nil
 	}
 	if !c.inCredentials {
 		n.problem("$secrets is only for the authentication, headers and query of a call, the endpoint of call: http and the parameters of call: openapi, which are not stored with the run")
 		return nil
 	}
-	for _, found := range secretMention.FindAllStringSubmatch(e.text, -1) {
+	for _, found := range secretMention.FindAllStringSubmatch(e.Text, -1) {
 		name := cmp.Or(found[1], found[2])
 		if name == "" {
 			n.problem(`write the name of the secret out, as in $secrets.shop.token or $secrets["my-shop"].token`)
@@ -127,11 +132,11 @@ func newCredentials(l login, uri *expression, headers, query template) *credenti
 		all = append(all, uri)
 	}
 	for _, e := range all {
-		t.secrets, t.variables = append(t.secrets, e.secrets...), append(t.variables, e.variables...)
+		t.secrets, t.variables = append(t.secrets, e.secrets...), append(t.variables, e.Variables...)
 	}
 	slices.Sort(t.secrets)
 	t.secrets = slices.Compact(t.secrets)
-	t.variables = slices.DeleteFunc(t.variables, func(name string) bool { return name == secretsVariable || name == meterVariable })
+	t.variables = slices.DeleteFunc(t.variables, func(name string) bool { return name == secretsVariable || name == jq.MeterVariable })
 	return t
 }
 
@@ -194,7 +199,7 @@ func (c *Credentials) Resolve(secrets map[string]map[string]string, clock func()
 	for name, keys := range secrets {
 		all[name] = anyValues(keys)
 	}
-	run := &Run{meter: meter{Context: context.Background(), clock: clock, read: clock()}}
+	run := &Run{meter: jq.Meter{Meter: meter.New(clock, nil)}}
 	r := &resolution{at: activation{Run: run, scope: c.scope.with(secretsVariable, all)}, input: &value{data: c.input}, secrets: secrets}
 	if err := r.resolve(c.template); err != nil {
 		return nil, r.Mask.InError(err)
@@ -210,11 +215,11 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	if err != nil {
 		return err
 	}
-	if r.header, err = headerOf(headers); err != nil {
+	if r.header, err = requests.HeaderOf(headers); err != nil {
 		return err
 	}
 	if _, given := r.header["content-type"]; given { // too late to set the content type: the body is already encoded
-		return expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
+		return faults.ExpressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
 	}
 	r.Mask.add(r.header["authorization"])
 	for _, text := range t.written {
@@ -224,7 +229,7 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	if err != nil {
 		return err
 	}
-	if r.query, err = queryOf(query); err != nil || t.uri == nil {
+	if r.query, err = requests.QueryOf(query); err != nil || t.uri == nil {
 		return err
 	}
 	return r.resolveURL(t.uri)
@@ -250,23 +255,23 @@ func (r *resolution) hide(t template, data any) (err error) {
 	switch t := t.(type) {
 	case listTemplate:
 		for i, item := range t {
-			err = cmp.Or(err, r.hide(item, items(data)[i]))
+			err = cmp.Or(err, r.hide(item, values.Items(data)[i]))
 		}
 	case objectTemplate:
 		for _, m := range t {
-			err = cmp.Or(err, r.hide(m.template, object(data)[m.key]))
+			err = cmp.Or(err, r.hide(m.template, values.Object(data)[m.key]))
 		}
 	case *expression:
 		if t.secrets == nil {
 			return nil
 		}
 		if data == nil { // reject null; otherwise a misspelt key would send the request without the secret
-			return r.lacks(t.secrets[0], t.text+" is null")
+			return r.lacks(t.secrets[0], t.Text+" is null")
 		}
-		if text, isScalar := scalarText(data); isScalar {
+		if text, isScalar := values.ScalarText(data); isScalar {
 			r.Mask.add(text)
 		}
-		r.hideWithin(string(encode(data)), t.secrets)
+		r.hideWithin(string(values.Encode(data)), t.secrets)
 	}
 	return err
 }
@@ -305,8 +310,8 @@ func (a *Access) Apply(open *Request) (*Request, error) {
 	}
 	maps.Copy(r.Header, open.Header)
 	maps.Copy(r.Header, a.header)
-	addQuery(&u, a.query)
-	if err := r.checkHead(); err != nil {
+	requests.AddQuery(&u, a.query)
+	if err := (&requests.Request{URL: r.URL, Header: r.Header}).CheckHead(); err != nil {
 		return nil, a.Mask.InError(err)
 	}
 	return &r, nil

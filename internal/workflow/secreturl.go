@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/address"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/requests"
 )
 
 // A URL that contains a secret, such as a webhook's, is computed only when its request is sent. The request holds and displays a
@@ -22,7 +24,7 @@ var (
 )
 
 func placeholderOf(uri *expression) string {
-	if found := leadingOrigin.FindStringSubmatch(uri.text); found != nil {
+	if found := leadingOrigin.FindStringSubmatch(uri.Text); found != nil {
 		return found[1] + "/" + hidden
 	}
 	return "https://" + hidden + "/" + hidden
@@ -64,7 +66,7 @@ func (r *Request) HostIsSecret() bool {
 // resolveURL computes the URL, and adds its secret parts to the mask.
 func (r *resolution) resolveURL(uri *expression) error {
 	// Check that each secret key in the expression exists. jq would read a missing key as null and silently build a wrong URL.
-	for _, found := range keyMention.FindAllStringSubmatch(uri.text, -1) {
+	for _, found := range keyMention.FindAllStringSubmatch(uri.Text, -1) {
 		secret, key := cmp.Or(found[1], found[2]), cmp.Or(found[3], found[4])
 		if _, given := r.secrets[secret][key]; secret != "" && !given {
 			return r.lacks(secret, "the endpoint needs the key "+key)
@@ -75,11 +77,11 @@ func (r *resolution) resolveURL(uri *expression) error {
 		return err
 	}
 	text, _ := data.(string)
-	if len(text) > maxRequestHead {
-		return LimitError("the URL is longer than %d KiB", maxRequestHead>>10)
+	if len(text) > requests.MaxRequestHead {
+		return LimitError("the URL is longer than %d KiB", requests.MaxRequestHead>>10)
 	}
-	if r.url, _ = parseURL(text); r.url == nil { // discard the error, because it quotes the URL
-		return expressionError("%.100s: want a URL with http:// or https://, and without a password; the result has a secret in it, and is not shown", uri.text)
+	if r.url, _ = requests.ParseURL(text); r.url == nil { // discard the error, because it quotes the URL
+		return faults.ExpressionError("%.100s: want a URL with http:// or https://, and without a password; the result has a secret in it, and is not shown", uri.Text)
 	}
 	found, unescaped := false, withoutEscapes(text)
 	for _, name := range uri.secrets {
@@ -87,7 +89,7 @@ func (r *resolution) resolveURL(uri *expression) error {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))
 			// Mask the secret values that went into the URL. Skip matches that may be a coincidence: very short values, and text that is
 			// written in the expression itself.
-			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) {
+			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.Text, secret) {
 				r.Mask.addPartOfURL(secret)
 				found = true
 			}
@@ -136,6 +138,6 @@ func (a *Access) urlFor(open *Request) (url.URL, error) {
 		return url.URL{}, ConfigurationError("the endpoint begins with the host %s, and its result has another one", open.URL.Host)
 	}
 	u := *a.url
-	addQuery(&u, open.URL.RawQuery)
+	requests.AddQuery(&u, open.URL.RawQuery)
 	return u, nil
 }

@@ -4,11 +4,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // slip records a warning that the field n is valid but probably a mistake. It does nothing if the warning is "".
 func (n node) slip(warning string) {
-	if p, at := n.c.program, n.place(shorten(warning)); warning != "" && len(p.Slips) < maxProblems && !slices.Contains(p.Slips, at) {
+	if p, at := n.c.program, n.place(faults.Shorten(warning)); warning != "" && len(p.Slips) < faults.MaxProblems && !slices.Contains(p.Slips, at) {
 		p.Slips = append(p.Slips, at)
 	}
 }

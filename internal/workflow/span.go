@@ -13,6 +13,8 @@ import (
 	"github.com/itchyny/gojq"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // span is a duration that is either fixed or computed by an expression.
@@ -52,7 +54,7 @@ var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")
 func durationOf(data any) (time.Duration, error) {
 	d, err := signedDuration(data)
 	if d < 0 {
-		return 0, fmt.Errorf("%w, got the negative %.40s", errDuration, encode(data))
+		return 0, fmt.Errorf("%w, got the negative %.40s", errDuration, values.Encode(data))
 	}
 	return d, err
 }
@@ -83,11 +85,11 @@ func signedDuration(data any) (time.Duration, error) {
 		for unit, amount := range v {
 			n, isNumber := gojq.ToFloat64(amount)
 			if sum += n * float64(units[unit]); !isNumber || math.IsNaN(sum) || units[unit] == 0 {
-				return 0, fmt.Errorf("%w, got %.40s: %.40s", errDuration, unit, encode(amount))
+				return 0, fmt.Errorf("%w, got %.40s: %.40s", errDuration, unit, values.Encode(amount))
 			}
 		}
 	default:
-		return 0, fmt.Errorf("%w, got %s", errDuration, kindOf(data))
+		return 0, fmt.Errorf("%w, got %s", errDuration, values.KindOf(data))
 	}
 	if sum > float64(MaxLife) {
 		return 0, fmt.Errorf("want %d days at most", MaxLife/units["days"])
@@ -111,7 +113,7 @@ func (at *activation) durationBy(read func(any) (time.Duration, error), s *span)
 	}
 	d, err := read(v.data)
 	if err != nil {
-		return 0, expressionError("%v", err)
+		return 0, faults.ExpressionError("%v", err)
 	}
 	return d, nil
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/address"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // These patterns are applied to a Program.Text, which is JSON, so quotes inside jq expressions are escaped.
@@ -18,18 +19,18 @@ var (
 // StandIns returns placeholder settings with which a test can run a definition (Program.Text). They are its $env values with the URLs
 // masked, and a dummy value for each secret key that it reads.
 func StandIns(text string) (env map[string]string, secrets map[string]map[string]string) {
-	definition, _ := decode([]byte(text))
-	metadata := object(object(object(definition)["document"])["metadata"])
+	definition, _ := values.Decode([]byte(text))
+	metadata := values.Object(values.Object(values.Object(definition)["document"])["metadata"])
 	env, secrets = map[string]string{}, map[string]map[string]string{}
-	for name, value := range object(metadata[EnvKey]) {
-		env[name], _ = scalarText(value)
+	for name, value := range values.Object(metadata[EnvKey]) {
+		env[name], _ = values.ScalarText(value)
 		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // mask URLs, but not URI templates, whose variables would be lost
 			env[name] = address.Display(env[name])
 		}
 	}
 	allowed := "https://example.com"
-	if hosts := items(metadata[ownPrefix+"allow-hosts"]); len(hosts) > 0 {
-		allowed = "https://" + strings.ReplaceAll(textOf(hosts[0]), "*", "any")
+	if hosts := values.Items(metadata[ownPrefix+"allow-hosts"]); len(hosts) > 0 {
+		allowed = "https://" + strings.ReplaceAll(values.TextOf(hosts[0]), "*", "any")
 	} else if written := writtenOrigin.FindStringSubmatch(text); written != nil {
 		allowed = written[1]
 	}

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // state is the persistent part of a run. It is stored as JSON, so later releases must be able to read its fields.
@@ -162,13 +165,13 @@ type saved struct {
 	state
 	Values     []json.RawMessage `json:"values"`
 	Definition json.RawMessage   `json:"definition"`
-	// Kinds records the Go types of scalars where JSON would lose them (see kindsOf). It is keyed by index in Values.
+	// Kinds records the Go types of scalars where JSON would lose them (see values.KindsOf). It is keyed by index in Values.
 	Kinds map[int]string `json:"kinds,omitempty"`
-	// Repeats records which parts of Values shared memory, so that Restore can share them again. See sharing.go.
+	// Repeats records which parts of Values shared memory, so that Restore can share them again. See values.Folding.
 	Repeats []byte `json:"repeats,omitempty"`
 }
 
-// These are the format versions of a saved run. escapedFormat adds escapes for values that JSON cannot hold; see exact.go.
+// These are the format versions of a saved run. escapedFormat adds escapes for values that JSON cannot hold; see values.Escape.
 const (
 	plainFormat   = 1
 	escapedFormat = 2
@@ -194,37 +197,37 @@ func (v *value) UnmarshalJSON(text []byte) error { return json.Unmarshal(text, &
 func (r *Run) Save() []byte {
 	s := saved{Format: plainFormat, state: r.state, Definition: json.RawMessage(r.program.Text), Kinds: map[int]string{}}
 	r.startMeter(func() time.Time { return r.now })
-	defer r.meter.leaveGate()
-	r.meter.needs(writingCopies * max(r.valueMemory(), r.entered))
-	var values []any
-	r.eachValue(func(v *value) { v.number, values = len(values), append(values, v.data) })
+	defer r.meter.LeaveGate()
+	r.meter.Needs(meter.WritingCopies * max(r.valueMemory(), r.entered))
+	var all []any
+	r.eachValue(func(v *value) { v.number, all = len(all), append(all, v.data) })
 	if size := r.Size(); size > MaxData/16 { // record which parts are shared, but only in a large run, where it pays off
-		f := folding{omits: size > MaxData, first: map[identity]int{}}
-		eachPart(values, f.fold, true)
-		if s.Repeats = f.repeats; f.omits && f.repeats != nil {
+		f := values.Folding{Omits: size > MaxData, First: map[values.Identity]int{}}
+		values.EachPart(all, f.Fold, true)
+		if s.Repeats = f.Repeats; f.Omits && f.Repeats != nil {
 			s.Format = foldedFormat
 		}
 	}
 	if r.state.Files != nil {
 		s.Format = filesFormat
 	}
-	for i, data := range values {
-		var lost loss
-		if lost.add(data); lost.content {
+	for i, data := range all {
+		var lost values.Loss
+		if lost.Add(data); lost.Content {
 			s.Format = max(s.Format, escapedFormat)
 		}
-		if lost.kinds {
+		if lost.Kinds {
 			s.Kinds[i] = ""
 		}
 	}
-	for i, data := range values {
-		if values[i] = nil; s.Format >= escapedFormat {
-			data = escape(data)
+	for i, data := range all {
+		if all[i] = nil; s.Format >= escapedFormat {
+			data = values.Escape(data)
 		}
 		if _, needed := s.Kinds[i]; needed {
-			s.Kinds[i] = kindsOf(data)
+			s.Kinds[i] = values.KindsOf(data)
 		}
-		s.Values = append(s.Values, encode(data))
+		s.Values = append(s.Values, values.Encode(data))
 	}
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -249,35 +252,35 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 	}
 	all := make([]any, len(s.Values))
 	for i, text := range s.Values {
-		data, err := decodeAll(text)
+		data, err := values.DecodeAll(text)
 		if err != nil {
 			return nil, fmt.Errorf("read stored run: %w", err)
 		}
 		if kinds := s.Kinds[i]; kinds != "" {
-			data = withKinds(data, kinds)
+			data = values.WithKinds(data, kinds)
 		}
 		if s.Format >= escapedFormat {
-			data = unescape(data)
+			data = values.Unescape(data)
 		}
 		all[i] = data
 	}
 	if s.Repeats != nil {
-		unfold(all, s.Repeats)
+		values.Unfold(all, s.Repeats)
 	}
-	values := make([]*value, len(all))
+	restored := make([]*value, len(all))
 	for i, data := range all {
-		values[i] = &value{data: data}
+		restored[i] = &value{data: data}
 	}
-	s.eachReference(func(field **value) { *field = values[(*field).number] })
+	s.eachReference(func(field **value) { *field = restored[(*field).number] })
 	r := &Run{program: p, state: s.state}
 	if s.Repeats != nil {
 		r.takeCensus(false)
-		r.entered = r.ledger.counted.memory
+		r.entered = r.ledger.counted.Memory
 		return r, nil
 	}
-	for _, v := range values {
-		e := measure(v.data, MaxSaved)
-		v.size, v.memory, r.entered = e.size(), e.memory, r.entered+e.memory
+	for _, v := range restored {
+		e := values.Measure(v.data, MaxSaved)
+		v.size, v.memory, r.entered = e.Size(), e.Memory, r.entered+e.Memory
 	}
 	return r, nil
 }

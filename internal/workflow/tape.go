@@ -123,8 +123,8 @@ func (t *tape) json(v any) {
 func (r *Run) tick() {
 	t := &r.tape
 	switch t.ticks++; {
-	case !t.replaying && r.meter.read.Sub(r.now) >= time.Millisecond:
-		r.now = r.meter.read.Truncate(time.Millisecond)
+	case !t.replaying && r.meter.Read.Sub(r.now) >= time.Millisecond:
+		r.now = r.meter.Read.Truncate(time.Millisecond)
 		t.readings = append(t.readings, clockReading{t.ticks, momentOf(r.now)})
 	case t.replaying && len(t.readings) > 0 && t.readings[0].tick == t.ticks:
 		r.now, t.readings = t.readings[0].now.time(), t.readings[1:]

@@ -9,6 +9,9 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/meter"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 // task has the fields that all tasks share. The workflow as a whole is a task too.
@@ -176,7 +179,7 @@ func (c *compiler) call(n node) body {
 		for function := range c.root.get("use").get("functions").members() {
 			known = append(known, function)
 		}
-		call.problem("unknown function %.40q%s", name, hint(name, known))
+		call.problem("unknown function %.40q%s", name, faults.Hint(name, known))
 	case call.isString():
 		c.computed++
 		return c.functionCall(call, with)
@@ -189,7 +192,7 @@ func (c *compiler) metadata(t *task, n node) {
 		entry.slip(notation.PrefixWarning(key))
 		switch {
 		case key == repeatableKey:
-			text, _ := scalarText(entry.data)
+			text, _ := values.ScalarText(entry.data)
 			if t.unrepeatable = text == "false"; t.unrepeatable {
 				c.unrepeatable++
 			} else if text != "true" {
@@ -211,14 +214,14 @@ func (c *compiler) metadata(t *task, n node) {
 		case key == LimitKey:
 			t.limit = c.limit(entry)
 		case key == answersKey:
-			text, _ := scalarText(entry.data)
+			text, _ := values.ScalarText(entry.data)
 			entry.slip(notation.MonthWarning(text))
 			var err error
 			if t.answersWithin, err = notation.ParseDuration(text); err != nil || t.answersWithin < time.Second || t.answersWithin > MaxLife {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey, KeepKey, LabelsKey}))
+			entry.problem("unknown key%s", faults.Hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey, KeepKey, LabelsKey}))
 		}
 	}
 }
@@ -228,7 +231,7 @@ func isCall(task node) bool {
 }
 
 func (s siblings) directive(n node) directive {
-	n.c.spend(cost{steps: len(s) / 8})
+	n.c.Spend(meter.Cost{Steps: len(s) / 8})
 	known := append([]string{string(thenContinue), string(thenEnd)}, s...)
 	switch to := n.text(); {
 	case !n.isString() || slices.Contains(known, to):
@@ -236,7 +239,7 @@ func (s siblings) directive(n node) directive {
 	case to == string(thenExit):
 		n.problem("exit cannot leave a loop whose rounds run at once; end the round with the name of its last task")
 	default:
-		n.problem("there is no task %.40q in the same list%s", to, hint(to, known))
+		n.problem("there is no task %.40q in the same list%s", to, faults.Hint(to, known))
 	}
 	return ""
 }

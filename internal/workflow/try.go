@@ -7,6 +7,9 @@ import (
 	"math"
 	"strconv"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
 type tryTask struct {
@@ -86,19 +89,11 @@ func (c *compiler) retry(n node) *retryPolicy {
 	return p
 }
 
-// catchable returns err as an *Error if a workflow may catch it, and nil otherwise.
-func catchable(err error) *Error {
-	if fault := (*Error)(nil); errors.As(err, &fault) && fault.Type != limitType {
-		return fault
-	}
-	return nil
-}
-
 func (t tryTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	for f.Caught == nil {
 		output, err := t.attempt(at)
-		fault := catchable(err)
+		fault := faults.Catchable(err)
 		if fault == nil {
 			return output, err
 		}
@@ -107,7 +102,7 @@ func (t tryTask) resume(at *activation) (*value, error) {
 		}
 	}
 	at.then = t.then
-	return at.runList(t.handlers, f.Children[0], at.scope.with(t.as, f.Caught.data()))
+	return at.runList(t.handlers, f.Children[0], at.scope.with(t.as, errorData(f.Caught)))
 }
 
 func (t tryTask) attempt(at *activation) (*value, error) {
@@ -132,8 +127,8 @@ func (t tryTask) attempt(at *activation) (*value, error) {
 func (t tryTask) catch(outer *activation, fault *Error) error {
 	fault.Instance = cmp.Or(fault.Instance, outer.task.pointer)
 	at, f := *outer, outer.frame
-	at.scope = at.scope.with(t.as, fault.data())
-	if !t.filter.matches(fault) {
+	at.scope = at.scope.with(t.as, errorData(fault))
+	if !t.filter.Matches(fault) {
 		return fault
 	}
 	if caught, err := t.catches.holds(&at); err != nil || !caught {
@@ -152,7 +147,7 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 		return fault
 	default:
 		if f.Caught = fault; at.Caught != nil {
-			at.Caught(cmp.Or(fault.task, at.scope.task), fault)
+			at.Caught(cmp.Or(fault.Task, at.scope.task), fault)
 		}
 	}
 	f.Children[0] = next
@@ -162,21 +157,12 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 // onlyRetries reports whether the catch has a retry policy but no handlers, so that errors it does not retry propagate.
 func (t tryTask) onlyRetries() bool { return t.retry != nil && t.handlers == nil && t.then == "" }
 
-func (filter *Error) matches(e *Error) bool {
-	fits := func(want, got string) bool { return want == "" || want == got }
-	is := func(errorType string, status int) bool {
-		return (filter.Type == "" || sameType(filter.Type, errorType)) && (filter.Status == 0 || filter.Status == status)
-	}
-	return (is(e.Type, e.Status) || is(e.formerly())) && fits(filter.Title, e.Title) && fits(filter.Instance, e.Instance) &&
-		(fits(filter.Detail, e.Detail) || e.Refusal != nil && filter.Detail == e.Refusal.Body)
-}
-
-// data returns the error as expressions see it.
-func (e *Error) data() any {
-	data, _ := decode(e.JSON())
+// errorData returns the error as expressions see it.
+func errorData(e *Error) any {
+	data, _ := values.Decode(e.JSON())
 	if r := e.Refusal; r != nil {
-		if object(data)["headers"] = anyValues(r.Header); r.Body != "" {
-			object(data)["detail"] = r.Body
+		if values.Object(data)["headers"] = anyValues(r.Header); r.Body != "" {
+			values.Object(data)["detail"] = r.Body
 		}
 	}
 	return data

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // A run can wait for a signal: a late answer that a call has promised, or an event. Each Wait has a name, and ends when a signal
@@ -196,7 +198,7 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	case p.Until == 0:
 		return nil, at.await(Wait{Name: p.Name})
 	case at.hasCome(p.Until):
-		return nil, timeoutError("no answer came by %s", p.Until.time().Format(time.RFC3339))
+		return nil, faults.TimeoutError("no answer came by %s", p.Until.time().Format(time.RFC3339))
 	default:
 		at.wakeAt(p.Until)
 		return nil, at.await(Wait{Name: p.Name, Until: p.Until.time()})
@@ -204,13 +206,13 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	if err := at.readMail(l, p); err != nil {
 		return nil, err
 	}
-	at.meter.needs(MemoryOf(l.Data))
+	at.meter.Needs(MemoryOf(l.Data))
 	var data any
 	switch call, isEvent := task.(eventTask); {
 	case l.Failure != nil:
 		return nil, l.Failure
 	case p.Choices != nil && (l.Choice == nil || !slices.Contains(p.Choices, *l.Choice)):
-		return nil, validationError("the answer is none of the choices %s", strings.Join(p.Choices, ", "))
+		return nil, faults.ValidationError("the answer is none of the choices %s", strings.Join(p.Choices, ", "))
 	case l.Choice != nil:
 		data = map[string]any{"answer": *l.Choice}
 	case isEvent:
@@ -230,5 +232,5 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 
 // AnswerError returns the error for a call that the server accepted, to answer later, but that then failed.
 func AnswerError(status int, title, reason string) *Error {
-	return newError(standardTypes+"communication", status, title, "%s", cmp.Or(reason, "no reason is given"))
+	return faults.New(faults.StandardTypes+"communication", status, title, "%s", cmp.Or(reason, "no reason is given"))
 }

@@ -62,7 +62,7 @@ var rules = []rule{
 		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/channeltest", "channel/internal/enginetest"}, deep: true,
 		never: []string{"internal/..."}, unless: []string{
 			"internal/base/...", "internal/compare", "internal/history", "internal/natsserver", "internal/scope", "internal/trap",
-			"internal/webhook", "internal/workflow",
+			"internal/webhook", "internal/workflow", "internal/workflow/internal/...",
 		},
 	},
 	{
@@ -289,8 +289,14 @@ var rules = []rule{
 	{
 		name:    "the workflow interpreter has no I/O, and does not know the engine",
 		instead: "return an Effect, and perform it in channel/internal/workflows",
-		of:      []string{"internal/workflow"}, never: slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
-		unless: []string{"channel/address", "internal/base/notation", "internal/base/version"},
+		of:      []string{"internal/workflow", "internal/workflow/internal/..."}, except: []string{"internal/workflow/internal/testkit"},
+		never:  slices.Concat(dataPlane, []string{"os/...", "net/http/...", "log/...", "math/rand/...", "crypto/rand"}),
+		unless: []string{"channel/address", "internal/base/notation", "internal/base/version", "internal/workflow/internal/..."},
+	},
+	{
+		name:    "only tests use the workflow interpreter's test kit",
+		instead: "import it from a _test.go file",
+		of:      []string{"internal/workflow/..."}, never: []string{"internal/workflow/internal/testkit"},
 	},
 	{
 		name:    "budget needs nothing of ours",

@@ -1,0 +1,2 @@
+// Package validation compiles a JSON Schema and checks data against it, within the limits of package meter.
+package validation

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // simulatedTTL is so short that payloads must be renewed constantly to survive the sweeper.
@@ -60,7 +60,7 @@ func (s *simulation) runWithPayloads() {
 }
 
 func newSimulatedPayloads(s *simulation) *simulatedPayloads {
-	p := &simulatedPayloads{s: s, store: faultstore.New(blobstore.Memory()), random: rand.New(rand.NewPCG(s.seed, 3))}
+	p := &simulatedPayloads{s: s, store: faultstore.New(memstore.New()), random: rand.New(rand.NewPCG(s.seed, 3))}
 	p.store.SetPlan(p.plan)
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err == nil {

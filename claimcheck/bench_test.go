@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 )
 
 const benchSize = 64 * mib
 
 func benchRoom(b *testing.B, keep ...int) *claimcheck.Checkroom {
 	b.Helper()
-	s, err := blobstore.File(filepath.Join(b.TempDir(), "claims"))
+	s, err := filestore.Open(filepath.Join(b.TempDir(), "claims"))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 )
 
 // journey performs the engine's operations for one event, using a log that survives a crash:
@@ -113,7 +113,7 @@ func TestVictim(t *testing.T) {
 	if dir == "" {
 		t.Skip("is run by TestAKilledProcessLeavesWholePayloadsOnly")
 	}
-	s, err := blobstore.File(dir)
+	s, err := filestore.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestAKilledProcessLeavesWholePayloadsOnly(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "claims")
 	headers := killVictim(t, dir, 5)
-	s, err := blobstore.File(dir)
+	s, err := filestore.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // creator wraps a store and overrides its Create.
@@ -47,7 +47,7 @@ func wantOneFirst(t *testing.T, rooms ...*claimcheck.Checkroom) {
 // S3 and a NATS cluster report a name as taken while its object is still being created. The loser must wait until it is readable.
 func TestANameThatIsBeingTakenIsAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		inner := blobstore.Memory()
+		inner := memstore.New()
 		defer inner.Close()
 		var taking sync.Map
 		stores := map[string]claimcheck.Store{"a": creator{inner, func(ctx context.Context, name string, data []byte) error {
@@ -63,7 +63,7 @@ func TestANameThatIsBeingTakenIsAwaited(t *testing.T) {
 
 func TestANameThatIsNeverFreeNorThereIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		inner := blobstore.Memory()
+		inner := memstore.New()
 		defer inner.Close()
 		r := roomOf(t, map[string]claimcheck.Store{"a": creator{inner, func(context.Context, string, []byte) error { return claimcheck.ErrExists }}}, "a")
 		if _, err := r.FirstNote(t.Context(), "ns", "once-x", nil, time.Hour, nil); !errors.Is(err, claimcheck.ErrUnavailable) {
@@ -76,7 +76,7 @@ func TestOneProcessGivesANameOnceOnAStoreWithoutConditions(t *testing.T) {
 	for name, refuses := range map[string]bool{"it ignores them": false, "it refuses them": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				inner := blobstore.Memory()
+				inner := memstore.New()
 				defer inner.Close()
 				r := roomOf(t, map[string]claimcheck.Store{"a": creator{inner, func(ctx context.Context, name string, data []byte) error {
 					if time.Sleep(time.Second); refuses {

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -70,7 +70,7 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	inner := blobstore.Memory()
+	inner := memstore.New()
 	t.Cleanup(func() { _ = inner.Close() })
 	f := &fixture{
 		clock: &clock{t: time.Date(2026, 3, 1, 12, 0, 0, 5, time.UTC)},

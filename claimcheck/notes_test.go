@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 func roomOf(t *testing.T, stores map[string]claimcheck.Store, current string) *claimcheck.Checkroom {
@@ -39,7 +39,7 @@ func wantNote(t *testing.T, r *claimcheck.Checkroom, name, want string) {
 
 func TestANoteIsFoundForADayAlsoInAFormerStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		stores := map[string]claimcheck.Store{"old": blobstore.Memory(), "new": blobstore.Memory()}
+		stores := map[string]claimcheck.Store{"old": memstore.New(), "new": memstore.New()}
 		r := roomOf(t, stores, "old")
 		putNote(t, r, "a", "first")
 		putNote(t, r, "b", "first")
@@ -71,7 +71,7 @@ func TestANoteIsFoundForADayAlsoInAFormerStore(t *testing.T) {
 }
 
 func TestANoteThatWasChangedOrRenamedIsNone(t *testing.T) {
-	s := blobstore.Memory()
+	s := memstore.New()
 	r := roomOf(t, map[string]claimcheck.Store{"main": s}, "main")
 	putNote(t, r, "a", "secret")
 	from, err := s.Open(t.Context(), "note/ns/a", 0, -1)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
@@ -25,7 +25,7 @@ func watchedFixture(t *testing.T, alone func() bool) *fixture {
 			t.Error(err)
 		}
 	})
-	store, err := blobstore.File(dir)
+	store, err := filestore.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 func TestAClaimIsRenewedWhenLessThanHalfOfItsTimeRemains(t *testing.T) {
@@ -284,7 +284,7 @@ func TestAnOldStoreStaysReadableUntilItIsEmpty(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	c := f.put(t, []byte("in the old one"))
-	next := blobstore.Memory()
+	next := memstore.New()
 	t.Cleanup(func() { _ = next.Close() })
 	if err := f.Use(map[string]claimcheck.Store{"main": f.store, "next": next}, "next"); err != nil {
 		t.Fatal(err)
@@ -322,7 +322,7 @@ func TestAnOldStoreStaysReadableUntilItIsEmpty(t *testing.T) {
 
 func TestWhatIsConfiguredIsChecked(t *testing.T) {
 	t.Parallel()
-	s := blobstore.Memory()
+	s := memstore.New()
 	defer s.Close()
 	good := claimcheck.Config{Stores: map[string]claimcheck.Store{"a": s}, Current: "a", Keys: keys(t)}
 	for name, change := range map[string]func(*claimcheck.Config){
@@ -349,7 +349,7 @@ func TestWhatIsConfiguredIsChecked(t *testing.T) {
 func TestAStoreThatAPayloadIsOnItsWayToIsNotEmpty(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	next := blobstore.Memory()
+	next := memstore.New()
 	defer next.Close()
 	holds := func() bool {
 		t.Helper()

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // keepPayloads makes the fixture's dispatcher store large payloads, and deliver them as links.
@@ -25,7 +25,7 @@ func (w *fixture) keepPayloads() *channel.Claims {
 		w.t.Fatal(err)
 	}
 	room, err := claimcheck.New(claimcheck.Config{
-		Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys,
+		Stores: map[string]claimcheck.Store{"main": memstore.New()}, Current: "main", Keys: keys,
 	})
 	if err != nil {
 		w.t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // Sizes of the fixtures with payloads, in bytes.
@@ -39,7 +39,7 @@ func claimKeys(t testing.TB) *claimcheck.Keys {
 // openPayloads creates an in-memory payload store and returns its Claims.
 func (f *fixture) openPayloads() *channel.Claims {
 	f.t.Helper()
-	f.payloads = faultstore.New(blobstore.Memory())
+	f.payloads = faultstore.New(memstore.New())
 	var err error
 	f.room, err = claimcheck.New(claimcheck.Config{
 		Stores: map[string]claimcheck.Store{"main": f.payloads}, Current: "main", Keys: claimKeys(f.t),

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
@@ -70,7 +70,7 @@ func (i *installation) sweep(t testing.TB, oldest time.Time) claimcheck.Swept {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := blobstore.File(i.claims())
+	store, err := filestore.Open(i.claims())
 	if err != nil {
 		t.Fatal(err)
 	}

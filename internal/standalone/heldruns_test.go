@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 func claimsInMemory(t *testing.T) *channel.Claims {
@@ -19,7 +19,7 @@ func claimsInMemory(t *testing.T) *channel.Claims {
 	if err != nil {
 		t.Fatal(err)
 	}
-	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": memstore.New()}, Current: "main", Keys: keys})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // Settings of a PayloadWorld.
@@ -51,7 +51,7 @@ func NewMemoryPayloads(t testing.TB, edit ...func(*channel.ClaimsConfig)) *Memor
 // NewCachedMemoryPayloads is like NewMemoryPayloads, but adds a payload cache of the given size in bytes.
 func NewCachedMemoryPayloads(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)) *MemoryPayloads {
 	t.Helper()
-	d := &MemoryPayloads{t: t, Blobs: faultstore.New(blobstore.Memory())}
+	d := &MemoryPayloads{t: t, Blobs: faultstore.New(memstore.New())}
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	if err != nil {
 		t.Fatal(err)

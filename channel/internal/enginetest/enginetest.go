@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // Idle returns an unstarted engine with in-memory stores, and its only step, which has the UID "u" and the channel "ns/c".
@@ -31,7 +31,7 @@ func Idle(t *testing.T, sub *flow.Subscription) (*engine.Engine, *flow.Step) {
 	key := bytes.Repeat([]byte("k"), 32)
 	keys, err := claimcheck.NewKeys(key)
 	must(err)
-	store, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	store, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": memstore.New()}, Current: "main", Keys: keys})
 	must(err)
 	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: store, LinkBase: "http://dispatcher"})
 	must(err)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -51,7 +51,7 @@ func openBucket(t *testing.T, logger *slog.Logger, habit func() string) (*Stores
 	flaw := new(string)
 	s, err := Open(t.Context(), "s3://claims", Config{
 		Ledger: new(book), Keys: keys, Logger: logger, NamesFlawed: func(text string) { *flaw = text },
-		Buckets: func(context.Context, string) (claimcheck.Store, error) { return bucket{blobstore.Memory(), habit}, nil },
+		Buckets: func(context.Context, string) (claimcheck.Store, error) { return bucket{memstore.New(), habit}, nil },
 	})
 	if err != nil {
 		t.Fatal(err)

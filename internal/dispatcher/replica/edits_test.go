@@ -16,10 +16,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // editedOrder is a replica with a Sequence whose steps the tests change. The step "approve" answers later through a link, "ship"
@@ -48,7 +48,7 @@ func newEditedOrder(t *testing.T) *editedOrder {
 	o.steps = steps.URL
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	o.must(err)
-	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": blobstore.Memory()}, Current: "main", Keys: keys})
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": memstore.New()}, Current: "main", Keys: keys})
 	o.must(err)
 	e.Claims, err = channel.NewClaims(channel.ClaimsConfig{Room: room})
 	o.must(err)

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // /healthz must fail once a workflow computation is stuck and another run has waited a minute behind it. No known input causes
@@ -35,7 +35,7 @@ func TestHealthzFailsWhileComputingHangsAndOtherRunsWait(t *testing.T) {
 	handler, opened := r.adminHandler(new(Life)), r.Dispatcher
 	defer func() { r.Dispatcher = opened }()
 	synctest.Test(t, func(t *testing.T) {
-		store, goOn, key := faultstore.New(blobstore.Memory()), make(chan struct{}), bytes.Repeat([]byte("k"), 32)
+		store, goOn, key := faultstore.New(memstore.New()), make(chan struct{}), bytes.Repeat([]byte("k"), 32)
 		store.SetPlan(func(op faultstore.Op, _ string) error {
 			if op == faultstore.Put {
 				<-goOn

@@ -17,11 +17,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 )
 
 // admitting returns a Guard that grants the given tokens access to the namespace "n".
@@ -40,7 +40,7 @@ func admitting(tokens ...string) Guard {
 // pausedFleet starts two replicas that share their stores. The step on their channel n/c is paused.
 func pausedFleet(t *testing.T, changes ...func(*Engine)) []*Replica {
 	t.Helper()
-	return fleetWith(t, blobstore.Memory(), []*channel.Channel{{Namespace: "n", Name: "c", Subscriptions: []*channel.Subscription{
+	return fleetWith(t, memstore.New(), []*channel.Channel{{Namespace: "n", Name: "c", Subscriptions: []*channel.Subscription{
 		{UID: "u", Namespace: "n", Name: "s", Subscriber: &egress.Target{URL: "http://step.invalid"}, Step: "charge", Paused: true},
 	}}}, changes...)
 }
@@ -98,7 +98,7 @@ func TestARunThatCannotBeStoredIsShownAtTheStepThatItHasReached(t *testing.T) {
 	for _, status := range []int{http.StatusInternalServerError, http.StatusBadRequest} {
 		t.Run(http.StatusText(status), func(t *testing.T) {
 			t.Parallel()
-			payloads := faultstore.New(blobstore.Memory())
+			payloads := faultstore.New(memstore.New())
 			steps := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, _ = io.Copy(io.Discard, r.Body); r.URL.Path == "/b" {
 					payloads.Down(claimcheck.ErrFull)

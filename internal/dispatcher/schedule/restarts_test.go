@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
-	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/testing/memstore"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -34,7 +34,7 @@ type site struct {
 }
 
 func newSite(t *testing.T) *site {
-	return &site{t: t, backend: membackend.New(membackend.Options{}), payloads: faultstore.New(blobstore.Memory()), midnight: time.Now()}
+	return &site{t: t, backend: membackend.New(membackend.Options{}), payloads: faultstore.New(memstore.New()), midnight: time.Now()}
 }
 
 func must[T any](v T, err error) T {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -14,8 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
-	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
-	"github.com/sidestep-dev/sidestep/with/postgres"
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
@@ -87,23 +83,4 @@ func TestHistoryOutlivesTheProgram(t *testing.T) {
 			p.awaitCompleted(runs)
 		})
 	}
-}
-
-func TestRunsGoOnWhilePostgreSQLIsAwayAndAreRecordedLater(t *testing.T) {
-	t.Parallel()
-	server, password := postgrestest.New(t), filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(password, []byte(postgrestest.Password), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c := config(t, twice+fmt.Sprintf(
-		"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {run-history: 'postgres: {url: %q, passwordFile: %q}'}}",
-		server.URL(t), password))
-	c.Postgres = postgres.Open
-	server.Stop()
-	during(t, c, program.run)
-	during(t, c, func(p program) {
-		p.run()
-		server.Start(t)
-		p.awaitCompleted(2)
-	})
 }

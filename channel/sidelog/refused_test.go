@@ -1,3 +1,5 @@
+//go:build !lean
+
 package sidelog_test
 
 import (

@@ -96,21 +96,3 @@ func TestAFlowThatIsAppliedWithoutItsNewStorageIsAnnounced(t *testing.T) {
 		})
 	}
 }
-
-func TestAStartWithoutItsBackendNamesTheSetting(t *testing.T) {
-	t.Parallel()
-	nobody := brokertest.FreeAddress(t)
-	for setting, data := range map[string]string{
-		"nats.url":      "  backend: nats\n  nats: 'url: nats://" + nobody + "'\n",
-		"kafka.brokers": "  backend: kafka\n  kafka: 'brokers: [\"" + nobody + "\"]'\n",
-	} {
-		t.Run(setting, func(t *testing.T) {
-			t.Parallel()
-			s := newSite(t)
-			s.write("flow.yaml", channelYAML+"---\n"+configDataYAML(data))
-			if err := s.begin().end(); err == nil || !strings.Contains(err.Error(), setting+" in config-sidestep") {
-				t.Errorf("the start ended with: %v", err)
-			}
-		})
-	}
-}

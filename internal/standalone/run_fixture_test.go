@@ -16,9 +16,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
-	"github.com/sidestep-dev/sidestep/with/kafka"
-	"github.com/sidestep-dev/sidestep/with/otlp"
-	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
 // client has a timeout, so that a hanging request fails one test instead of the whole run.
@@ -204,7 +201,7 @@ func (s *site) begin(edit ...func(*Config)) *running {
 	c := Config{
 		Paths: []string{s.dir}, Listen: events, Admin: admin, Data: s.data, Drain: testTimeout,
 		Stdout: r.stdout, Logger: slog.New(r.logs),
-		Clients: Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter},
+		Clients: linkedClients,
 	}
 	for _, e := range edit {
 		e(&c)

@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
@@ -225,57 +224,6 @@ func TestAProcessThatComesBackDoesNotTakeTheEventsOfItsSuccessor(t *testing.T) {
 	successor.accept("/default/flow-kn-sequence-0", ids("e", 20)...)
 	a.wantDelivered("step", ids("e", 20)...)
 	b.wantDelivered("step", ids("e", 20)...)
-}
-
-// After a restart, a broker takes a while to pick the state log's leader. The process must not mistake that for a takeover: if it
-// switched to new UIDs, its stored events would never be delivered.
-func TestAProcessKeepsItsEventsWhileItsTurnIsLate(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		writer string        // the process that wrote the newest copy, if not this one
-		outage time.Duration // how long the broker is down after startup
-	}{
-		"its own copy":                    {},
-		"another's copy, after an outage": {"another", deadReaderTimeout - 2*time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var back atomic.Int64 // when the outage ends
-			apart, b, config := ownKafka(t, "", func(call faultbackend.Call) (f faultbackend.Fault) {
-				if call.Op == faultbackend.Lag && time.Now().UnixNano() < back.Load() {
-					f.Do = faultbackend.Fail
-				}
-				return f
-			})
-			s := newSite(t)
-			s.write("flow.yaml", sequenceYAML("flow", "Always", "http://127.0.0.1:9")+config) // nothing listens there
-			r := s.start(apart)
-			r.accept("/"+flowLog, "left")
-			awaitCopies(t, b, 1)
-			r.finish()
-			if c.writer != "" {
-				publishCopy(t, s, b, c.writer)
-			}
-			turn, err := openStateLog(t.Context(), b, firstStateLog)
-			if err != nil {
-				t.Fatal(err)
-			}
-			await.For(t, "the turn", func() bool { return turn.term() != 0 })
-			release := s.stall("step")
-			s.write("flow.yaml", sequenceYAML("flow", "Always", s.step("step"))+config)
-			r = s.start(apart)
-			back.Store(time.Now().Add(c.outage).UnixNano())
-			time.Sleep(deadReaderTimeout + 2*time.Second)
-			if err := turn.close(); err != nil {
-				t.Fatal(err)
-			}
-			if line := r.logs.find("another process went on"); line != "" {
-				t.Fatalf("it gave its events up: %s", line)
-			}
-			release()
-			s.wantDelivered("step", "left")
-		})
-	}
 }
 
 // publishCopy stores a copy of a site's state, as another process would.

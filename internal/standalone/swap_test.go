@@ -115,9 +115,12 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 	}
 }
 
-// kafkaAddress returns the address of a real Kafka broker, or "" if none can run on this machine.
+// kafkaAddress returns the address of a real Kafka broker, or "" if none can run on this machine or the build has no Kafka client.
 func kafkaAddress(t *testing.T) (address string) {
 	t.Helper()
+	if linkedClients.Kafka == nil {
+		return ""
+	}
 	t.Run("is there a Kafka broker", func(t *testing.T) { address = kafkabroker.Shared(t).Address })
 	return address
 }

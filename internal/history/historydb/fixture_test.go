@@ -1,7 +1,6 @@
 package historydb
 
 import (
-	"database/sql"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -9,7 +8,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/history"
-	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
 	withsqlite "github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
@@ -26,11 +24,6 @@ type fixture struct {
 
 func onSQLite(t testing.TB) fixture {
 	return newFixture(t, SQLite(withsqlite.Open, filepath.Join(t.TempDir(), "a b?#%", "history.db"), quiet))
-}
-
-func onPostgres(t testing.TB, server *postgrestest.Server) fixture {
-	url := server.URL(t)
-	return newFixture(t, PostgreSQL(func() (*sql.DB, error) { return postgrestest.Open(url), nil }, "", quiet))
 }
 
 func newFixture(t testing.TB, db *DB) fixture {

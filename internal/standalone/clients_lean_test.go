@@ -1,0 +1,5 @@
+//go:build lean
+
+package standalone
+
+var linkedClients Clients

@@ -21,45 +21,25 @@ const (
 	DefaultWindow          = engine.DefaultWindow
 	DefaultCheckpointAfter = engine.DefaultCheckpointAfter
 	DefaultAttemptTimeout  = engine.DefaultAttemptTimeout
-	MaxAttributeBytes      = engine.MaxAttributeBytes
 	HeldPurpose            = engine.HeldPurpose
-	NotRun                 = engine.NotRun
-	PodCompleted           = engine.PodCompleted
-	PodSpilled             = engine.PodSpilled
-	PodLost                = engine.PodLost
 )
 
-// MinWakeShare limits pre-warming: a scaled-to-zero step or revision is started early only if at least this fraction of events reaches it.
-const MinWakeShare = waking.MinShare
+// Wakings is documented in package [waking].
+type Wakings = waking.Counts
 
-// These types are documented in package [waking].
-type (
-	Scale   = waking.Scale
-	Wakings = waking.Counts
-)
-
-// These errors are documented in package [engine].
-var (
-	ErrStopped   = engine.ErrStopped
-	ErrUndecided = engine.ErrUndecided
-)
+// ErrUndecided is documented in package [engine].
+var ErrUndecided = engine.ErrUndecided
 
 // These types are documented in package [engine].
 type (
 	Tracer       = engine.Tracer
 	Span         = engine.Span
 	UnderWay     = engine.UnderWay
-	Pods         = engine.Pods
-	PodPlanner   = engine.PodPlanner
-	PodRun       = engine.PodRun
-	PodOutcome   = engine.PodOutcome
-	PodResult    = engine.PodResult
 	RefusedError = engine.RefusedError
 	Repeat       = engine.Repeat
 	Status       = engine.Status
 	State        = engine.State
 	Window       = engine.Window
-	Tuning       = engine.Tuning
 	Spent        = engine.Spent
 	Rollback     = engine.Rollback
 )
@@ -147,14 +127,10 @@ const (
 type (
 	MigrateOptions = workflows.MigrateOptions
 	MigratedRun    = workflows.MigratedRun
-	Secrets        = workflows.Secrets
 )
 
-// These errors are documented in package [workflows].
-var (
-	ErrRenames     = workflows.ErrRenames
-	ErrSecretsAway = workflows.ErrSecretsAway
-)
+// ErrRenames is documented in package [workflows].
+var ErrRenames = workflows.ErrRenames
 
 // DryRun executes a workflow's calls for the "sidestep test" command. Other programs cannot use it, because its API has internal types.
 type DryRun = workflows.DryRun

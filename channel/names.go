@@ -112,6 +112,34 @@ const (
 	OtherCause    = flow.OtherCause
 )
 
+// These types are documented in package [flow].
+type (
+	Pods       = flow.Pods
+	PodPlanner = flow.PodPlanner
+	PodRun     = flow.PodRun
+	PodOutcome = flow.PodOutcome
+	PodResult  = flow.PodResult
+	Scale      = flow.Scale
+	Secrets    = flow.Secrets
+	Tuning     = flow.Tuning
+)
+
+// These constants are documented in package [flow].
+const (
+	MaxAttributeBytes = flow.MaxAttributeBytes
+	MinWakeShare      = flow.MinWakeShare
+	NotRun            = flow.NotRun
+	PodCompleted      = flow.PodCompleted
+	PodSpilled        = flow.PodSpilled
+	PodLost           = flow.PodLost
+)
+
+// These errors are documented in package [flow].
+var (
+	ErrStopped     = flow.ErrStopped
+	ErrSecretsAway = flow.ErrSecretsAway
+)
+
 // These are aliases of the payload store types in package payload.
 type (
 	Claims       = payload.Claims

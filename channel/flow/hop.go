@@ -263,3 +263,6 @@ type End struct {
 	// Again is the number of steps that may have run twice because of an earlier crash.
 	Again int
 }
+
+// ErrStopped is the cancellation cause for work that is in flight when a dispatcher stops. Unacked records are redelivered.
+var ErrStopped = errors.New("dispatcher stopped")

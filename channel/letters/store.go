@@ -38,14 +38,8 @@ type Config struct {
 	Running *sync.WaitGroup
 }
 
-// DeadLetterLimits limit the dead letters that are stored because they have no sink. Zero means the default.
-type DeadLetterLimits struct {
-	// Keep is how long a dead letter is stored. If it is negative, dead letters are dropped.
-	Keep time.Duration
-	// Bytes limits the total size of one subscription's dead letters; the oldest are deleted to stay within it. With 0, no letter is
-	// deleted for space. Instead, a subscription is paused while its dead letters fill its share of the store.
-	Bytes int64
-}
+// DeadLetterLimits is documented in package [flow].
+type DeadLetterLimits = flow.DeadLetterLimits
 
 // Defaults of the limits.
 const (

@@ -74,7 +74,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	}
 	if s.Can(flow.RunInPod) && t.sender.relay.early == nil {
 		defer t.sender.endOffer()
-		if res := t.runInPod(s); res.Outcome != NotRun {
+		if res := t.runInPod(s); res.Outcome != flow.NotRun {
 			return t.backFromPod(s, &res)
 		}
 	}

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -31,9 +30,6 @@ const (
 	DefaultWindow          = 256
 	DefaultCheckpointAfter = time.Second
 	DefaultAttemptTimeout  = 10 * time.Minute
-
-	// MaxAttributeBytes is the space reserved in a record for event attributes. It covers the largest header that ingress accepts.
-	MaxAttributeBytes = 64 << 10
 )
 
 // Config configures an Engine. See channel.Config, which documents and validates the fields and fills in their defaults.
@@ -43,8 +39,8 @@ type Config struct {
 	Key                  []byte
 	Budget               *budget.Budget
 	Claims               *payload.Claims
-	Pods                 Pods
-	Tuning               Tuning
+	Pods                 flow.Pods
+	Tuning               flow.Tuning
 	Window               int
 	AttemptTimeout       time.Duration
 	Observer             flow.Observer
@@ -111,9 +107,6 @@ type Engine struct {
 	intents *intentStore // nil without a payload store (Config.Claims)
 }
 
-// ErrStopped is the cancellation cause for work that is in flight when an Engine stops. Unacked records are redelivered.
-var ErrStopped = errors.New("dispatcher stopped")
-
 // New returns an Engine with an empty table. Build the subsystems from its stores, and then call Start.
 func New(c Config) (*Engine, error) {
 	eng := &Engine{
@@ -176,7 +169,7 @@ func (eng *Engine) Apply(t *flow.Table) (uint64, error) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
 	if eng.closed {
-		return 0, fmt.Errorf("apply table: %w", ErrStopped)
+		return 0, fmt.Errorf("apply table: %w", flow.ErrStopped)
 	}
 	return eng.apply(t)
 }
@@ -256,7 +249,7 @@ func (eng *Engine) remove(r *runner) {
 // returns an error. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once all
 // goroutines have exited. It does not close the Backend or the Sender.
 func (eng *Engine) Close(ctx context.Context) error {
-	eng.stopFetching(ErrStopped)
+	eng.stopFetching(flow.ErrStopped)
 	eng.mu.Lock()
 	eng.closed = true
 	for _, r := range eng.runners {
@@ -277,7 +270,7 @@ func (eng *Engine) Close(ctx context.Context) error {
 		inFlight, _ := eng.Totals()
 		err = fmt.Errorf("%d events were still at their steps, and are delivered again: %w", inFlight, context.Cause(ctx))
 	}
-	eng.stopWorking(ErrStopped)
+	eng.stopWorking(flow.ErrStopped)
 	<-done
 	eng.shadows.Wait()
 	eng.cleaning.Wait()

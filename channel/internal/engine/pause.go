@@ -23,7 +23,7 @@ import (
 const HeldPurpose = sidelog.Paused
 
 // errPaused cancels a queued request when its step is paused. It wraps ErrStopped, so that observers do not count a failure.
-var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", ErrStopped)
+var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", flow.ErrStopped)
 
 // suspend gracefully stops a runner whose subscription is paused or reassigned to another process. eng.mu must be held.
 func (r *runner) suspend() {

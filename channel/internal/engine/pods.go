@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -13,98 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
-
-// Pods runs consecutive steps that share a pod, in a single request to that pod. If it finds no pod for a chain, the engine calls
-// each step by its address. It must be safe for concurrent use.
-type Pods interface {
-	// Run asks a pod to run up to r.Most steps. It blocks until the pod answers, the pod is lost, or ctx ends. It must not retain r.
-	Run(ctx context.Context, r *PodRun) PodResult
-}
-
-// PodPlanner is an optional interface of Pods. The engine streams answers from step to step only if no pod can run those steps together.
-// PodPlanner lets it ask in advance; otherwise it assumes that such a pod exists.
-type PodPlanner interface {
-	// Holds reports whether a pod may be available to run the first steps of c. attemptTimeout applies to steps with no timeout of their
-	// own.
-	Holds(c *flow.Chain, attemptTimeout time.Duration) bool
-}
-
-// PodRun is a request to run an event through a chain of steps in one pod.
-type PodRun struct {
-	Chain *flow.Chain
-	// Most is the maximum number of steps to run. It is at least 1.
-	Most  int
-	Event *event.Event // the input of the first step
-	// Traced means that Event carries the first hop's trace context. Later hops in the pod derive theirs with Trace.Next.
-	Traced bool
-	// Scope is the event's flow.Run.Scope, from which each step's Idempotency-Key is derived.
-	Scope string
-	// Key sends events with the same key to the same pod, if the routing policy supports that.
-	Key string
-	// Budget limits the work that a crash could repeat: no step starts after this much time, not counting large data transfers.
-	Budget time.Duration
-	// AttemptTimeout applies to steps whose policy has no timeout.
-	AttemptTimeout time.Duration
-	// Room is the largest record, in bytes, that the engine could store. The pod must not pass on a larger event. 0 means no limit.
-	Room int
-	// ReplyOwner and ReplyMemory determine where a large answer is kept: see egress.Request.
-	ReplyOwner  string
-	ReplyMemory egress.ReplyMemory
-	// Carry names the attributes that each answer inherits from its step's input: see flow.Channel.Carry.
-	Carry string
-	// WantsAnswer means that the last step's answer is needed even if that step has no reply destination.
-	WantsAnswer bool
-	// Spilled names a pod that was too busy and handed the event back, or is "". If it is set, Run should try another pod, even for a
-	// single step.
-	Spilled string
-}
-
-// PodOutcome is how a PodRun ended.
-type PodOutcome uint8
-
-// The values of PodOutcome.
-const (
-	// NotRun means that no step was started, so no attempt is counted.
-	NotRun PodOutcome = iota
-	// PodCompleted means that PodResult.Ran steps succeeded. PodResult.Event is the last answer; if it is nil, the chain has ended.
-	PodCompleted
-	// PodSpilled means that the pod stopped partway through the chain, for PodResult.Reason. PodResult.Ran says how many steps succeeded.
-	// If that is 0, the first step failed.
-	PodSpilled
-	// PodLost means that the pod's response is missing or incomplete. Some steps may have run.
-	PodLost
-)
-
-// PodResult is a pod's answer.
-type PodResult struct {
-	Outcome PodOutcome
-	// Pod is the pod's ID. PodName, if not empty, is shown in its place.
-	Pod, PodName string
-	// Ran is the number of steps that succeeded.
-	Ran int
-	// Order lists the steps that ran, followed by the step at which the pod stopped early, if any. It is set only if the route was not
-	// known in advance, because the pod matched answers against Trigger filters itself (see Chain.Followers).
-	Order []*flow.Subscription
-	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
-	Event *event.Event
-	// Discarded means that the last step answered with a body that is not a CloudEvent, which was dropped.
-	Discarded bool
-	// Entered is the last step's input. It becomes the dead letter if the step's answer cannot be delivered. So it is required only if the
-	// step has both an external reply address and a dead letter sink. Otherwise it may be nil.
-	Entered *event.Event
-	// Took holds the duration of each step that was called, including a failed one.
-	Took []time.Duration
-	// Moved is the time spent transferring large data to, within and from the pod.
-	Moved time.Duration
-	// Referred is a bit mask, indexed like Took, of the steps that got a download URL instead of the event's data.
-	Referred uint64
-	// Reason is why the pod stopped early, if Outcome is PodSpilled.
-	Reason flow.SpillReason
-	// Seen is the result of the failed step. It is set if Reason says that a step was called and failed.
-	Seen egress.Result
-	// Err is the cause, if Outcome is PodLost.
-	Err error
-}
 
 // How a task runs steps in a pod, and handles the answer:
 //
@@ -147,10 +54,10 @@ func (ch *chainState) riskLeft() time.Duration {
 }
 
 // runInPod tries to run s, and as many following steps as allowed, in one pod.
-func (t *task) runInPod(s *flow.Step) PodResult {
+func (t *task) runInPod(s *flow.Step) flow.PodResult {
 	n := t.chain.offer(s, wantsAnswer(t.at.Event))
 	if n == 0 {
-		return PodResult{}
+		return flow.PodResult{}
 	}
 	eng := t.r.eng
 	h := t.hops.call(s, flow.ToStep, s.Address, t.at.Event)
@@ -159,11 +66,11 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	}
 	var err error
 	if h.Event, err = eng.Claims.WithOriginLink(t.r.work, s.Channel, h.Event); err != nil {
-		return PodResult{} // fall back to a direct call, which gets the same error and waits for the store
+		return flow.PodResult{} // fall back to a direct call, which gets the same error and waits for the store
 	}
 	span := eng.BeginHop(h)
 	last := s.Chain.Step(min(n, len(s.Chain.Steps)) - 1)
-	run := PodRun{
+	run := flow.PodRun{
 		Chain: s.Chain, Most: n, Event: h.Event, Traced: span != nil, Key: t.in.rec.Key, Budget: t.chain.riskLeft(),
 		AttemptTimeout: eng.AttemptTimeout, ReplyOwner: last.ReplyOwner(), ReplyMemory: replyMemory(last, t.sender.newRelay(last)), Spilled: t.at.pod,
 		Scope: flow.RunOf(t.at.Event).Scope, Carry: s.Channel.CarriedInPods(), WantsAnswer: wantsAnswer(t.at.Event) || last.JoinsAnswer(),
@@ -175,23 +82,23 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	defer t.hops.ends()
 	res := eng.Pods.Run(t.r.work, &run)
 	t.chain.Started = t.chain.Started.Add(res.Moved)
-	if span != nil && (res.Outcome == NotRun || res.Outcome == PodSpilled && len(res.Took) == 0) {
+	if span != nil && (res.Outcome == flow.NotRun || res.Outcome == flow.PodSpilled && len(res.Took) == 0) {
 		t.sender.offered = &earlyAttempt{hop: *h, span: span}
 	}
-	if res.Outcome == NotRun {
-		return PodResult{}
+	if res.Outcome == flow.NotRun {
+		return flow.PodResult{}
 	}
 	// A step may echo a payload URL that we sent it in an earlier, direct call. Remove such URLs from the answer.
 	if res.Event, err = eng.Claims.Returned(t.r.work, res.Event, payload.Handed{Event: h.Event, Owner: run.ReplyOwner}); err != nil {
-		res.Outcome, res.Err = PodLost, err
+		res.Outcome, res.Err = flow.PodLost, err
 	}
 	if res.Event == nil {
 		t.sender.replies.Failed()
 	}
 	res.Event, res.Entered = t.at.fromPod(s, res.Event), t.at.fromPod(s, res.Entered)
 	t.observe(s.Chain.Ran(res.Order), h, &res, span)
-	if res.Outcome == PodSpilled && res.Ran == 0 && !calledStep(res.Reason) {
-		return PodResult{}
+	if res.Outcome == flow.PodSpilled && res.Ran == 0 && !calledStep(res.Reason) {
+		return flow.PodResult{}
 	}
 	return res
 }
@@ -220,16 +127,16 @@ func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 }
 
 // backFromPod returns the outcome of a run in a pod that began at s.
-func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
+func (t *task) backFromPod(s *flow.Step, res *flow.PodResult) Outcome {
 	c := s.Chain.Ran(res.Order)
 	switch {
-	case res.Outcome == PodLost:
+	case res.Outcome == flow.PodLost:
 		return t.podLost(res)
-	case res.Outcome == PodSpilled && res.Ran > 0:
+	case res.Outcome == flow.PodSpilled && res.Ran > 0:
 		return t.podSpilled(c, res)
-	case res.Outcome == PodSpilled && succeededAnyway(s, res.Seen):
+	case res.Outcome == flow.PodSpilled && succeededAnyway(s, res.Seen):
 		return unusableAnswer(res.Seen)
-	case res.Outcome == PodSpilled:
+	case res.Outcome == flow.PodSpilled:
 		return t.at.AfterAttempt(s, res.Seen)
 	}
 	if res.Discarded {
@@ -244,7 +151,7 @@ func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
 }
 
 // lastInPod reconstructs the input of the last step that the pod ran. If the pod did not return that input, the event is a placeholder.
-func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Position {
+func (at *LegState) lastInPod(c []*flow.Step, res *flow.PodResult, steps flow.Steps) Position {
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
@@ -259,7 +166,7 @@ func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 }
 
 // podSpilled handles an event that a pod returned in mid-chain. If a step failed, the event is stored in that step's log for a retry.
-func (t *task) podSpilled(c []*flow.Step, res *PodResult) Outcome {
+func (t *task) podSpilled(c []*flow.Step, res *flow.PodResult) Outcome {
 	last, next := c[res.Ran-1], c[res.Ran]
 	res.Event = afterSteps(c[:res.Ran], res.Event)
 	back := Position{Event: res.Event, Steps: next.Channel.Steps(), Travel: flow.InPod}
@@ -290,7 +197,7 @@ func elsewhere(r flow.SpillReason) bool { return r == flow.Overloaded || r == fl
 
 // podLost handles a pod that died or became unreachable. We cannot tell which steps ran, so no attempt is counted. The steps are
 // then called one by one until the event is next stored, which guarantees progress even if the pod keeps dying.
-func (t *task) podLost(res *PodResult) Outcome {
+func (t *task) podLost(res *flow.PodResult) Outcome {
 	if t.r.work.Err() != nil {
 		return EndAs(flow.GivenBack)
 	}
@@ -316,9 +223,9 @@ func (ch *chainState) passed(c []*flow.Step, n int) {
 
 // observe reports a Hop for each step that a pod called, starting with h. To estimate the start times, it assumes that half of
 // the overhead (time not spent in any step) came before the first step.
-func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
+func (t *task) observe(c []*flow.Step, h *flow.Hop, res *flow.PodResult, span Span) {
 	rep, beside := &t.hops, time.Since(h.Start)
-	if res.Outcome == PodLost {
+	if res.Outcome == flow.PodLost {
 		res.Took = append(res.Took[:0], beside)
 	}
 	for _, took := range res.Took {
@@ -327,7 +234,7 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	h.Pod = cmp.Or(res.PodName, res.Pod)
 	visit := t.sender.visit
 	if visit != nil && len(res.Took) > 0 { // count the wait for the pod as the first step's time, not as overhead
-		h.ColdStart = min(visit.Called(h, beside+res.Took[0], res.seen(0)), max(0, beside))
+		h.ColdStart = min(visit.Called(h, beside+res.Took[0], stepResult(res, 0)), max(0, beside))
 		res.Took[0], beside = res.Took[0]+h.ColdStart, beside-h.ColdStart
 	}
 	at := h.Start.Add(max(0, beside/2))
@@ -340,13 +247,13 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 			h.Travel, h.Channel, h.Subscription, h.Dest = flow.InPod, s.Channel, s.Subscription, s.Address
 			h.Attempt, h.Spilled, h.Identity = 1, flow.NoSpill, s.Identity()
 			if visit != nil {
-				h.ColdStart = visit.Called(h, took, res.seen(i))
+				h.ColdStart = visit.Called(h, took, stepResult(res, i))
 			}
 			if h.Start = at; span != nil {
 				span = span.Then(h)
 			}
 		}
-		h.Start, h.Took, h.Result, h.Reference = at, took, res.seen(i), res.Referred>>i&1 != 0
+		h.Start, h.Took, h.Result, h.Reference = at, took, stepResult(res, i), res.Referred>>i&1 != 0
 		h.Result.Attempts = h.Attempt
 		rep.r.eng.EndHop(h, span)
 		rep.noteSent(h)
@@ -355,10 +262,10 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	}
 }
 
-// seen returns the result of step number i.
-func (r *PodResult) seen(i int) *egress.Result {
+// stepResult returns the result of step number i.
+func stepResult(r *flow.PodResult, i int) *egress.Result {
 	switch {
-	case r.Outcome == PodLost:
+	case r.Outcome == flow.PodLost:
 		return &egress.Result{Err: r.Err}
 	case i == r.Ran:
 		seen := r.Seen

@@ -122,7 +122,7 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	if eng.Pods == nil || !s.Can(flow.RunInPod) {
 		return false
 	}
-	planner, ok := eng.Pods.(PodPlanner)
+	planner, ok := eng.Pods.(flow.PodPlanner)
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 

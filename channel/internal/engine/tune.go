@@ -9,40 +9,11 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Tuning holds the settings that can change while an Engine runs. A zero field selects the default.
-type Tuning struct {
-	// ByteBudget limits the bytes of events in memory. The default is 256 MiB.
-	ByteBudget int64
-	// DiskBudget limits the bytes in the SpoolDir of Config.Claims. The default is 4 GiB. A negative value disables spooling.
-	DiskBudget int64
-	// CheckpointAfter limits the work that a crash can repeat. Once an event has passed from step to step in memory for this long, it is
-	// stored before the next step. The default is 1 s. If negative, the event is stored before every step.
-	CheckpointAfter time.Duration
-	// Threshold is the size in bytes above which event data goes to Config.Claims instead of the record (default 256 KiB).
-	// MaxEventBytes is the largest data accepted (default 5 GiB). LinkTTL is how long a payload URL is valid (default 1 hour).
-	// All three are ignored without Config.Claims.
-	Threshold     int
-	MaxEventBytes int64
-	LinkTTL       time.Duration
-	// DeadLetters limits the dead letters that are kept because they have no sink.
-	DeadLetters letters.DeadLetterLimits
-	// RetainBytes limits the delivered events that each subscription retains for replay, including payloads. The default is 1 GiB.
-	RetainBytes int64
-	// LogQuota and PayloadQuota limit the bytes of each namespace's logs and payloads. With 0, the limit is the remaining free
-	// space. A negative value means no limit.
-	LogQuota, PayloadQuota int64
-	// AnswerBase is the external base URL for LateAnswerPath, without a trailing slash. It defaults to the base of payload URLs.
-	AnswerBase string
-	// NoWake disables the early start of steps that have scaled to zero. Such a step then starts only when its event arrives.
-	NoWake bool
-}
-
 // Tune changes the settings at run time. Events in flight use the new settings from their next step on. On error, nothing changes.
-func (eng *Engine) Tune(t Tuning) error {
+func (eng *Engine) Tune(t flow.Tuning) error {
 	if eng.Claims != nil {
 		if err := Fits(cmp.Or(t.Threshold, payload.DefaultThreshold), eng.maxRecordBytes); err != nil {
 			return err
@@ -62,7 +33,7 @@ func (eng *Engine) Tune(t Tuning) error {
 
 // Fits returns an error if data as large as the given threshold, plus attributes, would exceed the backend's record size limit.
 func Fits(threshold, record int) error {
-	if limit := record - MaxAttributeBytes; threshold > limit {
+	if limit := record - flow.MaxAttributeBytes; threshold > limit {
 		return fmt.Errorf("claim check: the threshold is %d bytes, but the backend takes %d at most beside an event's attributes",
 			threshold, limit)
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
@@ -303,7 +302,7 @@ func (p *Page) await(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-p.recorder.life.Done():
-			return engine.ErrStopped
+			return flow.ErrStopped
 		}
 	}
 	return nil

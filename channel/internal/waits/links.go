@@ -70,7 +70,7 @@ type Links struct {
 	Claims *payload.Claims // nil disables links
 	Tables *flow.Tables
 	Logger *engine.Warner
-	// AnswerBase returns the current base URL for links, from engine.Tuning.
+	// AnswerBase returns the current base URL for links, from flow.Tuning.
 	AnswerBase func() string
 }
 

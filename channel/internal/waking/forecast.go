@@ -9,8 +9,6 @@ import (
 )
 
 const (
-	// MinShare is a threshold: a step or revision is woken only if at least this fraction of events reaches it.
-	MinShare = 0.05
 	// A forecast stops after maxNodes graph nodes, so it ends even if a flow calls itself. Within one flow or list of workflow tasks, it
 	// looks at most maxInRow nodes ahead.
 	maxNodes, maxInRow = 1024, 128
@@ -47,7 +45,7 @@ func (h *habits) chose(choice int) {
 }
 
 // odds estimates how likely an event is to take the given path out of a node. Adding 1 makes it optimistic: with no data the result is 1,
-// and it takes 20 events that go elsewhere to fall below MinShare.
+// and it takes 20 events that go elsewhere to fall below MinWakeShare.
 func (h *habits) odds(choice int) float64 { return (h.choices[choice] + 1) / (h.total + 1) }
 
 // arrival is when an event is expected at a node, and how likely it is to get there.
@@ -59,7 +57,7 @@ type arrival struct {
 // or merges two predictions for a node that can be reached by two paths. It adds up their probabilities, and takes the earlier time unless
 // that path is rarely used.
 func (a arrival) or(b arrival) arrival {
-	if a.share < MinShare && b.share > a.share || b.share >= MinShare && b.in < a.in {
+	if a.share < flow.MinWakeShare && b.share > a.share || b.share >= flow.MinWakeShare && b.in < a.in {
 		a.in = b.in
 	}
 	return arrival{a.in, min(a.share+b.share, 1)}
@@ -91,7 +89,7 @@ type expected struct {
 // flows that called this one.
 func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns flow.Returns) {
 	for at := (arrival{in, 1}); ; p = after {
-		if at, _ = f.walk(n, p, at); at.share < MinShare {
+		if at, _ = f.walk(n, p, at); at.share < flow.MinWakeShare {
 			return
 		}
 		if n.outer != nil {
@@ -136,7 +134,7 @@ func (f *forecast) walk(first *node, p phase, start arrival) (end arrival, held 
 	arrivals := map[*node]arrival{first: start}
 	for _, n := range f.inOrder(first) {
 		at := arrivals[n]
-		if at.share < MinShare {
+		if at.share < flow.MinWakeShare {
 			continue
 		}
 		if p != after {

@@ -51,7 +51,7 @@ type graph struct {
 type builder struct {
 	*graph
 	former   *graph
-	scales   map[string]Scale
+	scales   map[string]flow.Scale
 	joins    map[*flow.Join]*node
 	branches map[branchKey]*node
 }
@@ -61,7 +61,7 @@ type branchKey struct {
 	number   int
 }
 
-func build(v *flow.View, former *graph, scales map[string]Scale) *graph {
+func build(v *flow.View, former *graph, scales map[string]flow.Scale) *graph {
 	b := builder{
 		graph:  &graph{view: v, nodes: map[key]*node{}, sleepers: map[sleeperKey]*sleeper{}, stages: map[string][]*workflow.Stage{}},
 		former: former, scales: scales, joins: map[*flow.Join]*node{}, branches: map[branchKey]*node{},

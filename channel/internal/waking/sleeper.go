@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 const (
@@ -20,20 +20,6 @@ const (
 	// readinessLag is how long a pod may take calls before Kubernetes lists it as ready, because the activator probes pods directly.
 	readinessLag = 10 * time.Second
 )
-
-// Scale says which revisions of a Knative Service have pods. It omits revisions with less than MinShare of the traffic.
-type Scale struct {
-	// Host is the Service's full host name. StandIn, if set, is the host of another Knative Service that runs a copy of this one, and gets
-	// its events.
-	Host, StandIn string
-	// Awake and Asleep count the revisions with and without a ready pod.
-	Awake, Asleep int
-	// NoWake is set if the Service must not be woken.
-	NoWake bool
-	// Activators returns a Knative activator for each revision that has scaled to zero. The list is empty if calls to host go through the
-	// gateway. This field may be nil.
-	Activators func(host string) []egress.Activator
-}
 
 // Counts holds the metrics of one server that can scale to zero.
 type Counts struct {
@@ -49,7 +35,7 @@ type sleeperKey struct{ namespace, host, path string }
 // sleeper is a server that can scale to zero. Waker.mu guards it.
 type sleeper struct {
 	sleeperKey
-	scale  Scale // zero unless it is a Knative Service
+	scale  flow.Scale // zero unless it is a Knative Service
 	starts samples
 
 	calls    int       // calls in flight
@@ -115,7 +101,7 @@ func (s *sleeper) needsWaking(now time.Time) bool {
 	return now.Sub(s.answered) >= idleAfter
 }
 
-func (s *sleeper) setScale(scale Scale, now time.Time) {
+func (s *sleeper) setScale(scale flow.Scale, now time.Time) {
 	if scale.Asleep < s.scale.Asleep {
 		if s.ready = now; scale.Asleep == 0 {
 			s.started(now)

@@ -45,7 +45,7 @@ type Waker struct {
 	graph atomic.Pointer[graph]
 
 	building sync.Mutex // guards scales, and is locked before mu
-	scales   map[string]Scale
+	scales   map[string]flow.Scale
 
 	mu        sync.Mutex // guards the fields below, and all habits, sleepers and visits
 	outliving map[string]int
@@ -86,10 +86,10 @@ func (w *Waker) rebuild() {
 }
 
 // SetScales replaces the scales of all Knative Services. The keys are hosts that begin with "name.namespace". The Waker keeps the map.
-func (w *Waker) SetScales(scales map[string]Scale) {
+func (w *Waker) SetScales(scales map[string]flow.Scale) {
 	w.building.Lock()
 	defer w.building.Unlock()
-	same := maps.EqualFunc(scales, w.scales, func(a, b Scale) bool { return a.Host == b.Host && a.StandIn == b.StandIn })
+	same := maps.EqualFunc(scales, w.scales, func(a, b flow.Scale) bool { return a.Host == b.Host && a.StandIn == b.StandIn })
 	if w.scales = scales; !same {
 		w.rebuild()
 	}

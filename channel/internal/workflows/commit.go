@@ -124,7 +124,7 @@ func (w *activation) retryLog(err error, attempt int) error {
 		ctx = w.Context()
 	}
 	if !sleep.For(ctx, sleep.Doubled(firstPause, attempt-1, longestPause)) {
-		return engine.ErrStopped
+		return flow.ErrStopped
 	}
 	return nil
 }

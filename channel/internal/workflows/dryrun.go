@@ -29,7 +29,7 @@ import (
 type DryRun struct {
 	*workflow.Run
 	// Secrets, Serve and Document must be set before the first Attempt.
-	Secrets Secrets
+	Secrets flow.Secrets
 	// Serve returns the simulated response to a request, and its duration. Outcome.Err must be an error from package egress.
 	Serve func(*workflow.Request) (workflow.Outcome, time.Duration)
 	// Document returns the OpenAPI document at a URL.

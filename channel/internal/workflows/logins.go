@@ -12,18 +12,11 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
-
-// Secrets looks up a secret that a namespace's workflows may use, by its lower-case name. It is called concurrently, once for each
-// workflow call that needs the secret. The returned map is never modified. An error fails the workflow's call, and its text is shown to
-// the workflow's callers. For a temporary failure, wrap ErrSecretsAway.
-type Secrets func(ctx context.Context, namespace, name string) (map[string]string, error)
-
-// ErrSecretsAway is wrapped by a Secrets function to report that secrets are temporarily unavailable.
-var ErrSecretsAway = errors.New("secrets cannot be read for now")
 
 // unsentError wraps a temporary error that prevented a call from being sent.
 type unsentError struct{ error }
@@ -78,7 +71,7 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 	}
 	keys, err := c.rt.Secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
 	switch {
-	case errors.Is(err, ErrSecretsAway), ctx.Err() != nil:
+	case errors.Is(err, flow.ErrSecretsAway), ctx.Err() != nil:
 		return nil, unsentError{errors.Join(err, ctx.Err())}
 	case err != nil:
 		return nil, workflow.SecretError("the secret %s is not granted: %v", name, err)

@@ -91,7 +91,7 @@ func (w *activation) awaitRival() error {
 			return err
 		}
 		if !pauses.Wait(w.Fetching()) {
-			return engine.ErrStopped
+			return flow.ErrStopped
 		}
 	}
 }
@@ -126,7 +126,7 @@ const maxGathered = 64 << 10
 func (r *replay) replayGathered() (err error) {
 	tape := r.gathered
 	if r.gathered = nil; len(tape) > 0 && !r.grow(tape, func() { err = r.Replay(tape) }) {
-		return engine.ErrStopped
+		return flow.ErrStopped
 	}
 	r.failure = cmp.Or(r.failure, err)
 	return r.failure

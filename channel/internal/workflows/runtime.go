@@ -60,7 +60,7 @@ type Deps struct {
 	// Dependencies for making calls. Secrets, Callers and Waker may be nil.
 	Sender  egress.Sender
 	Timeout func(*flow.Step) time.Duration
-	Secrets Secrets
+	Secrets flow.Secrets
 	Callers *callers.Calls
 	Nonces  *engine.Nonces
 	Limits  *limits.Limiter

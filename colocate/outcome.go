@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
@@ -75,11 +75,11 @@ func (a *attempt) ordered() bool {
 }
 
 // order converts the step indexes in Outcome.Order to Subscriptions. It returns nil for a chain whose steps always run in the same order.
-func (a *attempt) order() []*channel.Subscription {
+func (a *attempt) order() []*flow.Subscription {
 	if !a.plan.chooses {
 		return nil
 	}
-	steps := make([]*channel.Subscription, len(a.outcome.Order))
+	steps := make([]*flow.Subscription, len(a.outcome.Order))
 	for i, k := range a.outcome.Order {
 		steps[i] = a.steps.calls[k].step
 	}
@@ -87,19 +87,19 @@ func (a *attempt) order() []*channel.Subscription {
 }
 
 // unanswered handles a request that got no answer, or a truncated one. It returns false if another pod may be tried.
-func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.PodResult, bool) {
+func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (flow.PodResult, bool) {
 	switch {
 	case ctx.Err() != nil:
 		a.choice.Done(balance.Outcome{})
 	case errors.Is(got.Err, egress.ErrPayload), errors.Is(got.Err, event.ErrPayloadUnavailable):
 		// Reading or storing the payload failed, which is not the pod's fault. The empty result makes the engine call the step directly.
 		a.choice.Done(balance.Outcome{})
-		return channel.PodResult{}, true
+		return flow.PodResult{}, true
 	case errors.Is(got.Err, egress.ErrDial):
 		a.choice.Done(balance.Outcome{Result: balance.Failed})
 		a.pods.suspend(a.pod, a.handshake)
 		a.exclude = append(a.exclude, a.pod.ID)
-		return channel.PodResult{}, false
+		return flow.PodResult{}, false
 	default:
 		a.choice.Done(balance.Outcome{Result: balance.Failed})
 		a.pods.suspend(a.pod, a.handshake)
@@ -107,8 +107,8 @@ func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.P
 	return a.lost(got.Err), true
 }
 
-func (a *attempt) lost(err error) channel.PodResult {
-	return channel.PodResult{Outcome: channel.PodLost, Pod: a.pod.ID, PodName: a.pod.Name, Err: err}
+func (a *attempt) lost(err error) flow.PodResult {
+	return flow.PodResult{Outcome: flow.PodLost, Pod: a.pod.ID, PodName: a.pod.Name, Err: err}
 }
 
 // done reports the outcome to the balancer.
@@ -132,9 +132,9 @@ func (a *attempt) done(r balance.Result, got *egress.Result) {
 }
 
 // result converts the sidecar's response to a PodResult for the engine. It returns false if no step was run.
-func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
+func (a *attempt) result(got *egress.Result) (flow.PodResult, bool) {
 	o := &a.outcome
-	res := channel.PodResult{Pod: a.pod.ID, PodName: a.pod.Name, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
+	res := flow.PodResult{Pod: a.pod.ID, PodName: a.pod.Name, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
 	if o.Kind != wire.Busy && o.Reason != wire.NotMine {
 		res.Order = a.order()
 	}
@@ -143,39 +143,39 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 		// The step is down in this pod. Report Failed and not Saturated, because waiting for the pod would not help.
 		a.done(balance.Failed, got)
 		if o.Kind == wire.Busy || o.Step == 0 {
-			return channel.PodResult{}, false
+			return flow.PodResult{}, false
 		}
-		res.Outcome, res.Reason, res.Took = channel.PodSpilled, channel.Away, a.took()
+		res.Outcome, res.Reason, res.Took = flow.PodSpilled, flow.Away, a.took()
 		return a.withRequestEvent(res), true
 	case o.Kind == wire.Busy:
 		a.done(balance.Saturated, got)
-		return channel.PodResult{}, false
+		return flow.PodResult{}, false
 	case o.Kind == wire.Completed:
 		a.done(balance.Succeeded, got)
 		a.plan.learn(len(o.Ran))
-		res.Outcome, res.Took = channel.PodCompleted, a.took()
+		res.Outcome, res.Took = flow.PodCompleted, a.took()
 		return a.addEntered(res, got)
 	case a.onlyAnswerUnusable():
 		a.done(balance.Succeeded, got)
 		o.Ran = append(o.Ran, o.Seen.Timing)
-		res.Outcome, res.Ran, res.Took = channel.PodCompleted, len(o.Ran), a.took()
+		res.Outcome, res.Ran, res.Took = flow.PodCompleted, len(o.Ran), a.took()
 		return res, true
 	case o.Reason == wire.NotMine:
 		a.done(balance.Abandoned, got)
 		a.pods.suspend(a.pod, a.handshake)
-		return channel.PodResult{}, false
+		return flow.PodResult{}, false
 	case o.Reason == wire.Overload && o.Step == 0:
 		a.done(balance.Saturated, got)
-		return channel.PodResult{}, false
+		return flow.PodResult{}, false
 	case o.Reason == wire.Unreachable:
 		a.done(balance.Failed, got)
 	default:
 		a.done(balance.Succeeded, got)
 	}
 	if o.Step == 0 && !o.Reason.Attempted() {
-		return channel.PodResult{}, false // the event is too large for this pod, so try another
+		return flow.PodResult{}, false // the event is too large for this pod, so try another
 	}
-	res.Outcome, res.Reason, res.Took = channel.PodSpilled, spillReasons[o.Reason], a.took()
+	res.Outcome, res.Reason, res.Took = flow.PodSpilled, spillReasons[o.Reason], a.took()
 	if o.Reason.Attempted() {
 		res.Seen = o.Result()
 		res.Took = append(res.Took, o.Seen.Wait+o.Seen.Took)
@@ -185,7 +185,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 
 // withRequestEvent falls back to the event that we sent, if the sidecar stopped after some steps and returned no event. The sidecar never
 // sends back the event that it got from us.
-func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
+func (a *attempt) withRequestEvent(res flow.PodResult) flow.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
 	}
@@ -213,10 +213,10 @@ func (a *attempt) onlyAnswerUnusable() bool {
 		a.steps.calls[o.Step].step.Reply == nil
 }
 
-var spillReasons = [...]channel.SpillReason{
-	wire.Overload: channel.Overloaded, wire.Status: channel.Failed, wire.Timeout: channel.TimedOut,
-	wire.Unreachable: channel.Refused, wire.Checkpoint: channel.Checkpoint, wire.TooLarge: channel.TooLarge,
-	wire.NotMine: channel.Misplaced,
+var spillReasons = [...]flow.SpillReason{
+	wire.Overload: flow.Overloaded, wire.Status: flow.Failed, wire.Timeout: flow.TimedOut,
+	wire.Unreachable: flow.Refused, wire.Checkpoint: flow.Checkpoint, wire.TooLarge: flow.TooLarge,
+	wire.NotMine: flow.Misplaced,
 }
 
 // took returns the duration of each step that ran, including its wait for a slot.
@@ -229,7 +229,7 @@ func (a *attempt) took() []time.Duration {
 }
 
 // addEntered sets res.Entered to the last step's input. That event becomes the dead letter if the step's reply cannot be delivered.
-func (a *attempt) addEntered(res channel.PodResult, got *egress.Result) (channel.PodResult, bool) {
+func (a *attempt) addEntered(res flow.PodResult, got *egress.Result) (flow.PodResult, bool) {
 	switch {
 	case res.Ran == 1:
 		res.Entered = a.run.Event

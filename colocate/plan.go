@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
@@ -34,7 +33,7 @@ type plan struct {
 
 // call describes how a sidecar calls one step.
 type call struct {
-	step    *channel.Subscription
+	step    *flow.Subscription
 	service string
 	wire    wire.Step // Port is unset, because it depends on the pod
 	key     wire.KeyStep
@@ -53,13 +52,13 @@ type run struct {
 }
 
 // Holds reports whether some pod may be able to run the first steps of c. It implements channel.PodPlanner.
-func (p *Pods) Holds(c *channel.Chain, attemptTimeout time.Duration) bool {
+func (p *Pods) Holds(c *flow.Chain, attemptTimeout time.Duration) bool {
 	l := p.plan(c, attemptTimeout)
 	return l.standIn != nil || len(l.runs) > 0 && len(l.runs[0].calls) > 1
 }
 
 // plan returns the chain's cached plan, or builds a new one.
-func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
+func (p *Pods) plan(c *flow.Chain, timeout time.Duration) *plan {
 	x := p.index.Load()
 	if l, ok := c.Memo.Load().(*plan); ok && l.of == p && l.generation == x.generation && l.timeout == timeout {
 		return l
@@ -129,7 +128,7 @@ func servicesOf(calls []call) []string {
 
 // resolve fills l.calls with the steps that sidecars can call. The steps in c.Steps run in order, so the list ends at the first that cannot
 // be called. c.Followers are the Triggers that an answer may match afterwards. They are independent, so any of them can be left out.
-func (l *plan) resolve(x *index, c *channel.Chain) {
+func (l *plan) resolve(x *index, c *flow.Chain) {
 	for _, s := range c.Steps {
 		resolved, ok := l.call(x, c.StepOf(s))
 		if !ok {

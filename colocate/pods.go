@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
@@ -64,7 +64,7 @@ type Pods struct {
 	closed bool
 }
 
-var _ channel.Pods = (*Pods)(nil)
+var _ flow.Pods = (*Pods)(nil)
 
 // set is a group of pods that host the same sequence of steps.
 type set struct {

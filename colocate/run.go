@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
@@ -26,7 +26,7 @@ const (
 )
 
 // Run implements channel.Pods.
-func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
+func (p *Pods) Run(ctx context.Context, r *flow.PodRun) flow.PodResult {
 	l := p.plan(r.Chain, r.AttemptTimeout)
 	if l.standIn != nil && len(l.runs) == 0 {
 		select {
@@ -40,10 +40,10 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 		minSteps = 1
 	}
 	if r.Most < minSteps {
-		return channel.PodResult{}
+		return flow.PodResult{}
 	}
 	if len(l.runs) == 0 || len(l.runs[0].calls) < minSteps || r.Spilled == "" && l.leavesPod() {
-		return channel.PodResult{}
+		return flow.PodResult{}
 	}
 	a := attempts.Get().(*attempt)
 	defer a.free()
@@ -62,19 +62,19 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 		case a.wait(ctx):
 			missed = false
 		case missed:
-			return channel.PodResult{}
+			return flow.PodResult{}
 		default:
 			missed = true // try once more: a busy pod's backoff may have ended between choose and wait
 		}
 	}
-	return channel.PodResult{}
+	return flow.PodResult{}
 }
 
 // attempt is the state of one Run call. Attempts are pooled.
 type attempt struct {
 	pods     *Pods
 	plan     *plan
-	run      *channel.PodRun
+	run      *flow.PodRun
 	minSteps int
 	exclude  []string
 	tries    int
@@ -203,14 +203,14 @@ func (p *Pods) logTooLarge(d *pod, handshake *wire.Handshake, size int64) {
 
 // exchange sends the event to the chosen pod. It returns false if nothing was run there and
 // another pod may be tried.
-func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
+func (a *attempt) exchange(ctx context.Context) (flow.PodResult, bool) {
 	a.steps.set.used.Store(time.Now().Unix())
 	if err := a.prepare(ctx); err != nil {
 		a.choice.Done(balance.Outcome{})
 		if ctx.Err() == nil && !errors.Is(err, errToken) { // do not log a token error, as the fallback call to the step reports it
 			a.pods.logger.Error("no slip for a chain; its steps are called by their addresses", "pod", a.pod.ID, "error", err)
 		}
-		return channel.PodResult{}, true // call the steps directly, since any other pod would fail the same way
+		return flow.PodResult{}, true // call the steps directly, since any other pod would fail the same way
 	}
 	got := a.send(ctx)
 	if got.Status == 0 {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"sync/atomic"
 
-	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
 // refusal says why the newest files are not in effect. The two causes end independently, because an earlier edit may be applied while the
@@ -24,7 +24,7 @@ func (r *refusal) applied(err error) {
 }
 
 // conditions implements replica.Life.Conditions.
-func (r *refusal) conditions() (c telemetry.Conditions) {
+func (r *refusal) conditions() (c tables.Conditions) {
 	if err := cmp.Or(r.invalid.Load(), r.failed.Load()); err != nil {
 		c.EditRefused = (*err).Error()
 	}

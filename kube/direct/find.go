@@ -10,8 +10,8 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // ingress is a parsed KIngress.
@@ -68,7 +68,7 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 
 // hostsOf returns the hosts of the plain HTTP steps in t, whose pods we may try to call directly. It omits subscribers that must not be
 // called twice. A closed connection makes us resend a call, and that happens more often with a pod than with the gateway.
-func hostsOf(t *channel.Table) map[string]bool {
+func hostsOf(t *flow.Table) map[string]bool {
 	hosts := make(map[string]bool)
 	if t == nil {
 		return hosts

@@ -17,9 +17,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
@@ -35,7 +35,7 @@ const (
 // Router picks the server to which the ingress would send a step's event. It is safe for concurrent use.
 type Router struct {
 	// Scaled is told which Knative Services have pods, after each change. It may be replaced before Run.
-	Scaled func(map[string]channel.Scale)
+	Scaled func(map[string]flow.Scale)
 
 	domain string
 	logger *slog.Logger
@@ -43,7 +43,7 @@ type Router struct {
 	view   *servers.View
 
 	guards atomic.Pointer[guards]
-	steps  atomic.Pointer[channel.Table]
+	steps  atomic.Pointer[flow.Table]
 	table  atomic.Pointer[table] // nil unless Run is running
 	dirty  chan struct{}         // requests an update; capacity 1
 
@@ -58,7 +58,7 @@ type Router struct {
 // New returns a Router without routes. domain is the cluster's DNS suffix, and defaults to cluster.local.
 func New(domain string, logger *slog.Logger) *Router {
 	r := &Router{
-		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger, Scaled: func(map[string]channel.Scale) {},
+		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger, Scaled: func(map[string]flow.Scale) {},
 		dirty: make(chan struct{}, 1), logged: make(map[string]bool), view: servers.NewView(logger),
 	}
 	r.prober = newProber(func(err error) {
@@ -88,7 +88,7 @@ func (r *Router) Steps() int {
 }
 
 // Follow tells the Router which steps need routes: those of the channels in t. The Router only reads t, and only during Run.
-func (r *Router) Follow(t *channel.Table) {
+func (r *Router) Follow(t *flow.Table) {
 	r.steps.Store(t)
 	r.markDirty()
 }

@@ -8,9 +8,9 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // wakeAnnotation lets a Knative Service opt out of being scaled up from zero ahead of its events. We read it from the KIngress too,
@@ -35,7 +35,7 @@ func trafficOf(u *unstructured.Unstructured) (all []traffic) {
 		t := traffic{hosts: r.Hosts, noWake: u.GetAnnotations()[wakeAnnotation] == egress.NoWake}
 		for _, p := range r.HTTP.Paths {
 			for _, to := range p.Splits {
-				if len(p.Headers) == 0 && to.ServiceNamespace == u.GetNamespace() && (len(p.Splits) == 1 || to.Percent >= 100*channel.MinWakeShare) {
+				if len(p.Headers) == 0 && to.ServiceNamespace == u.GetNamespace() && (len(p.Splits) == 1 || to.Percent >= 100*flow.MinWakeShare) {
 					t.revisions = append(t.revisions, to.ServiceName)
 				}
 			}
@@ -50,7 +50,7 @@ func hasReady(s *discoveryv1.EndpointSlice) bool {
 }
 
 // scales returns which Knative Services have pods, by their cluster-local hosts.
-func (r *Router) scales(o *objects) map[string]channel.Scale {
+func (r *Router) scales(o *objects) map[string]flow.Scale {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	hasPod := make(map[string]bool)
@@ -59,10 +59,10 @@ func (r *Router) scales(o *objects) map[string]channel.Scale {
 			hasPod[s.service] = hasPod[s.service] || s.ready
 		}
 	}
-	all := make(map[string]channel.Scale)
+	all := make(map[string]flow.Scale)
 	for _, in := range o.ingresses {
 		for _, t := range in.traffic {
-			scale := channel.Scale{NoWake: t.noWake}
+			scale := flow.Scale{NoWake: t.noWake}
 			var asleep []string
 			for _, revision := range t.revisions {
 				if has, isRevision := hasPod[in.namespace+"/"+revision]; has {

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
@@ -32,7 +32,7 @@ func (g *Granted) Remedies(ctx context.Context, namespace, definition string, na
 		}
 		if _, err := g.Read(ctx, namespace, name); err == nil {
 			remedies[name] = ""
-		} else if !errors.Is(err, channel.ErrSecretsAway) {
+		} else if !errors.Is(err, flow.ErrSecretsAway) {
 			remedies[name] = err.Error()
 		}
 	}

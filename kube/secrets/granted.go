@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // WorkflowLabel must be "true" on every Secret that workflows use. RBAC access alone is not enough, because dispatchers can read
@@ -69,7 +69,7 @@ func (g *Granted) refresh(ctx context.Context, key types.NamespacedName) {
 	defer g.mu.Unlock()
 	now := time.Now()
 	next := grant{keys: keys, err: err, answered: now}
-	if errors.Is(err, channel.ErrSecretsAway) {
+	if errors.Is(err, flow.ErrSecretsAway) {
 		if next = g.known[key]; now.Sub(next.answered) >= maxAge {
 			next = grant{err: err}
 		}
@@ -92,7 +92,7 @@ func (g *Granted) get(ctx context.Context, key types.NamespacedName) (map[string
 	case apierrors.IsNotFound(err):
 		return nil, fmt.Errorf("make the Secret %s, with the label %s=true", key, WorkflowLabel)
 	case err != nil:
-		return nil, fmt.Errorf("%w: get the Secret %s: %w", channel.ErrSecretsAway, key, err)
+		return nil, fmt.Errorf("%w: get the Secret %s: %w", flow.ErrSecretsAway, key, err)
 	case s.Labels[WorkflowLabel] != "true":
 		return nil, fmt.Errorf("give the Secret %s the label %s=true", key, WorkflowLabel)
 	}

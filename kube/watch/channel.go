@@ -16,9 +16,9 @@ import (
 	"knative.dev/eventing/pkg/auth"
 	"knative.dev/pkg/apis"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/filter"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
@@ -43,10 +43,10 @@ type Options struct {
 	// Limits, if not nil, returns the limits of the subscriber at url.
 	Limits func(url string) Limits
 	// Shadow, if not nil, returns the service that gets a copy of a subscriber's events, or nil if there is none.
-	Shadow func(subscriber *egress.Target) *channel.Shadow
+	Shadow func(subscriber *egress.Target) *flow.Shadow
 	// ShortCircuit is the default for channels without spec.shortCircuit. If it is unset (channel.Unsaid), each channel's
 	// status.defaultShortCircuit applies.
-	ShortCircuit channel.ShortCircuit
+	ShortCircuit flow.ShortCircuit
 	// MaxBacklog is the default for channels that do not set it. Zero means unlimited.
 	MaxBacklog int64
 	// NoAnswers means that senders cannot wait for a flow's result. A channel can override it with spec.answers.
@@ -85,7 +85,7 @@ func Known(c *v1alpha1.SidestepChannel) bool { return c.Status.Backend != "" && 
 
 // Table makes the table of channels, and the entries for the dispatcher's status. Unusable channels
 // and subscriptions are left out and reported. The objects are not changed.
-func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map[string]dispatcherstatus.Entry, []Problem) {
+func Table(channels []*v1alpha1.SidestepChannel, o Options) (*flow.Table, map[string]dispatcherstatus.Entry, []Problem) {
 	b := builder{
 		Options: o, byHost: make(map[string]*v1alpha1.SidestepChannel), byKey: make(map[string]*v1alpha1.SidestepChannel),
 		byUID: make(map[string]*v1alpha1.SidestepChannel, len(channels)), branches: branchesOf(channels), limitedBy: make(map[string]string),
@@ -96,9 +96,9 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*channel.Table, map
 		}
 	}
 	edited := b.edited(channels)
-	t := &channel.Table{Channels: make([]*channel.Channel, 0, len(channels))}
+	t := &flow.Table{Channels: make([]*flow.Channel, 0, len(channels))}
 	status := make(map[string]dispatcherstatus.Entry, len(channels))
-	held := make(map[*v1alpha1.SidestepChannel]*channel.Channel)
+	held := make(map[*v1alpha1.SidestepChannel]*flow.Channel)
 	for _, c := range channels {
 		if !Known(c) {
 			continue
@@ -184,7 +184,7 @@ func (b *builder) claim(c *v1alpha1.SidestepChannel, uid string) bool {
 	return true
 }
 
-func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispatcherstatus.Entry) {
+func (b *builder) channel(c *v1alpha1.SidestepChannel) (*flow.Channel, dispatcherstatus.Entry) {
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
@@ -206,7 +206,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	if t := c.Spec.Trigger; t != nil {
 		out.Hosts = nil     // a Trigger's channel has no Service
 		f, _ := b.filter(c) // ignore the error, because b.subscription reports an invalid filter below
-		out.Trigger = &channel.Trigger{Broker: t.Broker, Filter: f}
+		out.Trigger = &flow.Trigger{Broker: t.Broker, Filter: f}
 		out.Join = joinOf(&c.Spec)
 	} else if isClosed(c) {
 		out.Hosts, out.Closed = nil, true
@@ -224,7 +224,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	for i := range c.Status.Positions {
 		p := &c.Status.Positions[i]
 		if !p.Delivered() {
-			out.ShortCircuit = channel.Never // store every event, so that this inactive consumer group misses none
+			out.ShortCircuit = flow.Never // store every event, so that this inactive consumer group misses none
 			continue
 		}
 		spec := Current(c, p)
@@ -238,8 +238,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 			b.warn(c, spec, err)
 			if out.Trigger != nil && spec.UID != "" {
 				// Keep an invalid Trigger in the table, paused. It gets no new events, and its stored ones wait until it is fixed.
-				out.Trigger = new(channel.Trigger)
-				out.Subscriptions = append(out.Subscriptions, &channel.Subscription{UID: p.GroupName(), Namespace: c.Namespace, Paused: true})
+				out.Trigger = new(flow.Trigger)
+				out.Subscriptions = append(out.Subscriptions, &flow.Subscription{UID: p.GroupName(), Namespace: c.Namespace, Paused: true})
 			}
 			continue
 		}
@@ -260,7 +260,7 @@ func Paused(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) bool 
 func (b *builder) build(c *v1alpha1.SidestepChannel) tables.Builder {
 	return tables.Builder{
 		ClusterDomain: b.ClusterDomain, MaxBacklog: b.MaxBacklog, Retry: b.Retry, NoAnswers: b.NoAnswers,
-		ShortCircuit: b.ShortCircuit.Or(tables.ShortCircuit(c.Status.DefaultShortCircuit)).Or(channel.Colocated),
+		ShortCircuit: b.ShortCircuit.Or(tables.ShortCircuit(c.Status.DefaultShortCircuit)).Or(flow.Colocated),
 	}
 }
 
@@ -283,12 +283,12 @@ func CheckSubscriber(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSp
 	return err
 }
 
-func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, group string, object *v1alpha1.Step) (*channel.Subscription, error) {
+func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec, group string, object *v1alpha1.Step) (*flow.Subscription, error) {
 	if s.UID == "" {
 		return nil, errors.New("uid: is empty")
 	}
 	if c.Spec.Broker != nil {
-		return &channel.Subscription{UID: group, Namespace: c.Namespace, Name: c.Spec.Broker.Name}, nil
+		return &flow.Subscription{UID: group, Namespace: c.Namespace, Name: c.Spec.Broker.Name}, nil
 	}
 	if _, err := b.filter(c); err != nil {
 		return nil, err
@@ -309,7 +309,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
 	if err != nil && c.Spec.Trigger != nil {
 		// Keep a Trigger even if its subscriber URL is invalid. Its events then fail and become dead letters, as in Knative's own Brokers.
-		in.Subscriber, err = &channel.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
+		in.Subscriber, err = &flow.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("subscriberUri: %w", err)
@@ -411,7 +411,7 @@ func (b *builder) identity(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscr
 }
 
 // destination converts u to an in-process channel or an HTTP target. It returns nil if u is empty.
-func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *string, identity string) (*channel.Destination, error) {
+func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *string, identity string) (*flow.Destination, error) {
 	if u.IsEmpty() {
 		return nil, nil
 	}
@@ -419,7 +419,7 @@ func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *
 		return nil, fmt.Errorf("want an absolute http or https URL, got %q", u.URL().Redacted())
 	}
 	if c := b.ours(u.URL()); c != nil && !wantsSignature(c, namespace) && (b.Admits == nil || b.Admits(c, identity)) {
-		return &channel.Destination{Channel: Key(c.Namespace, c.Name)}, nil
+		return &flow.Destination{Channel: Key(c.Namespace, c.Name)}, nil
 	}
 	t := egress.Target{URL: u.String()}
 	if caCerts != nil {
@@ -428,7 +428,7 @@ func (b *builder) destination(namespace string, u *apis.URL, caCerts, audience *
 	if audience != nil && *audience != "" && identity != "" {
 		t.Audience, t.Identity = *audience, identity
 	}
-	return &channel.Destination{Target: t}, nil
+	return &flow.Destination{Target: t}, nil
 }
 
 // ours returns the channel that has the address u, or nil.

@@ -6,29 +6,29 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"knative.dev/pkg/apis"
 
-	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // Conditions returns the channels that are not ready, and the edits that are not in effect. The caller must not modify the result.
-func (w *Watcher) Conditions() telemetry.Conditions {
+func (w *Watcher) Conditions() tables.Conditions {
 	if c := w.conditions.Load(); c != nil {
 		return *c
 	}
-	return telemetry.Conditions{}
+	return tables.Conditions{}
 }
 
 // noteConditions updates the result of Conditions from all channels, and from the table that was built of the usable channels.
-func (w *Watcher) noteConditions(channels []*v1alpha1.SidestepChannel, table *channel.Table) {
+func (w *Watcher) noteConditions(channels []*v1alpha1.SidestepChannel, table *flow.Table) {
 	refuses := make(map[string]string)
 	for _, c := range table.Channels {
 		if c.Refuses != "" {
 			refuses[Key(c.Namespace, c.Name)] = c.Refuses
 		}
 	}
-	all := telemetry.Conditions{Channels: make(map[string]telemetry.ChannelCondition)}
+	all := tables.Conditions{Channels: make(map[string]tables.ChannelCondition)}
 	for _, c := range channels {
 		if !c.DeletionTimestamp.IsZero() {
 			continue // the controller no longer updates these conditions
@@ -36,8 +36,8 @@ func (w *Watcher) noteConditions(channels []*v1alpha1.SidestepChannel, table *ch
 		if is := c.Status.GetCondition(v1alpha1.ConditionConfigured); is.IsFalse() && is.Reason == "ConfigRefused" {
 			all.EditRefused = is.Message
 		}
-		key, own := Key(c.Namespace, c.Name), telemetry.ChannelCondition{EditRefused: w.whyEditRefused(c)}
-		if own.Reason, own.NotReady = whyNotReady(c, refuses[key]); own != (telemetry.ChannelCondition{}) {
+		key, own := Key(c.Namespace, c.Name), tables.ChannelCondition{EditRefused: w.whyEditRefused(c)}
+		if own.Reason, own.NotReady = whyNotReady(c, refuses[key]); own != (tables.ChannelCondition{}) {
 			all.Channels[key] = own
 		}
 	}

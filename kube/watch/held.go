@@ -3,7 +3,7 @@ package watch
 import (
 	"net/url"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -20,7 +20,7 @@ type heldPosition struct{ namespace, subscription string }
 // replaceDeleted lets a deleted flow's leftover events run through its remaining steps. Each step's events have been moved to a temporary
 // channel. replaceDeleted chains these channels, so that each step replies to the next step's temporary channel. The argument maps the
 // temporary channels to their table entries, which have one subscription each.
-func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
+func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*flow.Channel) {
 	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
 	for c, out := range built {
 		if !c.DeletionTimestamp.IsZero() || b.byKey[Key(c.Namespace, heldFrom(c))] != nil {
@@ -36,7 +36,7 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 	for _, c := range newest {
 		built[c].Draining = true
 		s := built[c].Subscriptions[0]
-		s.Part = channel.Part(sequence.PartOf(heldFrom(c), s.Name))
+		s.Part = flow.Part(sequence.PartOf(heldFrom(c), s.Name))
 	}
 	for c, out := range built {
 		s := out.Subscriptions[0]
@@ -47,7 +47,7 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		// that replaces it. We look that up by the next step's name, which is the same as the name of its deleted channel.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
-			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}
+			s.Reply = &flow.Destination{Channel: Key(to.Namespace, to.Name)}
 		}
 	}
 }

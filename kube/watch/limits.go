@@ -3,7 +3,7 @@ package watch
 import (
 	"errors"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -29,7 +29,7 @@ func (g limitGroups) unite(a, b string) {
 }
 
 // limitsOf returns the names of the rate and concurrency limits that a subscription uses.
-func (b *builder) limitsOf(s *channel.Subscription) (names []string) {
+func (b *builder) limitsOf(s *flow.Subscription) (names []string) {
 	if service := b.limitedBy[s.UID]; service != "" {
 		names = append(names, service)
 	}
@@ -48,11 +48,11 @@ func (b *builder) limitsOf(s *channel.Subscription) (names []string) {
 }
 
 // assignLimits sets Elsewhere on each subscription whose rate or concurrency limit is enforced by another dispatcher.
-func (b *builder) assignLimits(t *channel.Table) {
+func (b *builder) assignLimits(t *flow.Table) {
 	if b.services.leads == nil {
 		return
 	}
-	groups, members := limitGroups{}, map[*channel.Subscription]string{}
+	groups, members := limitGroups{}, map[*flow.Subscription]string{}
 	for _, c := range t.Channels {
 		for _, s := range c.Subscriptions {
 			names := b.limitsOf(s)

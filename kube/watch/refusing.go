@@ -8,7 +8,7 @@ import (
 
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
@@ -66,12 +66,12 @@ func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 
 // channelOrStandIn calls b.channel. If that panics, it returns a placeholder that neither accepts nor delivers events, so that
 // the stored events wait and other channels keep working.
-func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Channel, entry dispatcherstatus.Entry) {
-	var own []*channel.Subscription
+func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *flow.Channel, entry dispatcherstatus.Entry) {
+	var own []*flow.Subscription
 	if c.Spec.Trigger != nil { // give the placeholder a paused subscription, or the Broker would skip this Trigger's events
 		for i := range c.Status.Positions {
 			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
-				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})
+				own = append(own, &flow.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Ch
 		return out, entry
 	}
 	b.problems = append(b.problems, Problem{key, "channel/" + key, err})
-	out = &channel.Channel{
+	out = &flow.Channel{
 		Namespace: c.Namespace, Name: c.Name, Refuses: err.Error(), Subscriptions: own,
 		Shared: true, Draining: !c.DeletionTimestamp.IsZero(), Closed: isClosed(c),
 	}
@@ -92,7 +92,7 @@ func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Ch
 		out.Hosts = []string{host}
 	}
 	if c.Spec.Trigger != nil {
-		out.Trigger = new(channel.Trigger)
+		out.Trigger = new(flow.Trigger)
 	}
 	return out, dispatcherstatus.Entry{UID: string(c.UID), Draining: out.Draining, Shared: true}
 }

@@ -20,12 +20,12 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/filter"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
-	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
 )
@@ -39,7 +39,7 @@ const (
 
 // Applier puts a table into effect. *channel.Dispatcher implements it.
 type Applier interface {
-	Apply(t *channel.Table) (uint64, error)
+	Apply(t *flow.Table) (uint64, error)
 }
 
 // Places tracks which backends each log is on. *swapbackend.Backend implements it.
@@ -60,7 +60,7 @@ type Watcher struct {
 	// Options configures how tables are built. The four optional functions below supply settings that can change at runtime. Each is called
 	// on every build, and overrides the Options field of the same name.
 	Options      Options
-	ShortCircuit func() channel.ShortCircuit
+	ShortCircuit func() flow.ShortCircuit
 	Retry        func() int
 	MaxBacklog   func() int64
 	NoAnswers    func() bool
@@ -76,7 +76,7 @@ type Watcher struct {
 	synced     atomic.Bool
 	features   atomic.Pointer[feature.Flags]
 	channels   atomic.Pointer[map[string]*v1alpha1.SidestepChannel]
-	conditions atomic.Pointer[telemetry.Conditions]
+	conditions atomic.Pointer[tables.Conditions]
 
 	mu       sync.Mutex // guards the fields below
 	known    map[string]*v1alpha1.SidestepChannel
@@ -146,7 +146,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		began := time.Now()
 		if err := panics.Contain(w.Logger, w.apply); err == nil {
 			w.synced.Store(true)
-		} else if !errors.Is(err, channel.ErrStopped) {
+		} else if !errors.Is(err, flow.ErrStopped) {
 			w.Logger.Error("the table cannot be applied; going on as before", "error", err)
 		}
 		if !sleep.For(ctx, min(restFactor*time.Since(began), maxRest)) {

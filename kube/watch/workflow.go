@@ -7,7 +7,6 @@ import (
 
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/webhook"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
@@ -50,7 +49,7 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		// The target is one of our channels, but this workflow is not authorized to publish to it in-process. Sending over HTTP is no
 		// alternative, because the workflow would get no answer. So make the call fail, and record why.
 		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" {
-			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
+			to = &flow.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
 			if wantsSignature(inner, namespace) {
 				step.Refusals[to.Channel] = "the workflow " + to.Channel + " takes only signed webhooks, and events of its own namespace"
@@ -104,7 +103,7 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 
 // ownWorkflow returns a workflow's channel if c belongs to a Trigger that was generated for that workflow. Otherwise it returns nil. The
 // Trigger may deliver there without an EventPolicy, because the workflow itself asked for the events.
-func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
+func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *flow.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {
 		return nil
@@ -113,7 +112,7 @@ func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination 
 	if to == nil || to.Spec.Workflow == nil || to.Spec.Workflow.Subscriber.UID != t.Workflow {
 		return nil
 	}
-	return &channel.Destination{Channel: Key(to.Namespace, to.Name)}
+	return &flow.Destination{Channel: Key(to.Namespace, to.Name)}
 }
 
 // CheckTarget checks the annotations of an object that a workflow calls. It rejects features that workflows do not support.

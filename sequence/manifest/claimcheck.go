@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 )
 
@@ -36,8 +36,8 @@ const (
 
 func defaultClaimCheck() ClaimCheck {
 	return ClaimCheck{
-		Threshold: channel.DefaultThreshold, TTL: defaultClaimTTL, LinkTTL: channel.DefaultLinkTTL,
-		MaxEventBytes: channel.DefaultMaxEventBytes, MaxStructuredBytes: defaultStructuredBytes,
+		Threshold: payload.DefaultThreshold, TTL: defaultClaimTTL, LinkTTL: payload.DefaultLinkTTL,
+		MaxEventBytes: payload.DefaultMaxEventBytes, MaxStructuredBytes: defaultStructuredBytes,
 	}
 }
 

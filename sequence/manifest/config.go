@@ -12,7 +12,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
@@ -42,7 +42,7 @@ type Config struct {
 	ClaimCheck ClaimCheck
 	Dispatch   Dispatch
 	// DeadLetters limits the storage for events that failed permanently and have no dead letter sink.
-	DeadLetters channel.DeadLetterLimits
+	DeadLetters flow.DeadLetterLimits
 	// RetainBytes limits the delivered events kept for one subscription, if its channel retains them.
 	// 0: channel.DefaultRetainBytes.
 	RetainBytes int64
@@ -83,7 +83,7 @@ type Dispatch struct {
 	// DiskBudget limits the bytes of large data buffered on disk between steps. See channel.Tuning.
 	DiskBudget int64
 	// ShortCircuit is the default for channels without spec.shortCircuit. The value channel.Unsaid means unset.
-	ShortCircuit channel.ShortCircuit
+	ShortCircuit flow.ShortCircuit
 	// Retry is the number of retries for steps without a delivery spec; see Retries. Zero means unset, so DefaultRetry applies. An
 	// explicit 0 in the file is stored as a negative value, and means no retries.
 	Retry int
@@ -180,8 +180,8 @@ func sameServers(a, b []string) bool {
 }
 
 // Tuning returns the settings that a running Dispatcher applies.
-func (c *Config) Tuning() channel.Tuning {
-	return channel.Tuning{
+func (c *Config) Tuning() flow.Tuning {
+	return flow.Tuning{
 		ByteBudget: c.Dispatch.ByteBudget, DiskBudget: c.Dispatch.DiskBudget, CheckpointAfter: c.Dispatch.CheckpointAfter,
 		Threshold: int(c.ClaimCheck.Threshold), MaxEventBytes: c.ClaimCheck.MaxEventBytes, LinkTTL: c.ClaimCheck.LinkTTL,
 		DeadLetters: c.DeadLetters, RetainBytes: c.RetainBytes,
@@ -199,7 +199,7 @@ func (d *Dispatch) Retries() int { return max(0, cmp.Or(d.Retry, DefaultRetry)) 
 func defaultConfig() Config {
 	return Config{
 		Backend: BackendEmbedded, ClaimCheck: defaultClaimCheck(),
-		Dispatch: Dispatch{DrainOnDelete: 30 * time.Second, ShortCircuit: channel.Unsaid, Direct: true},
+		Dispatch: Dispatch{DrainOnDelete: 30 * time.Second, ShortCircuit: flow.Unsaid, Direct: true},
 	}
 }
 
@@ -349,7 +349,7 @@ const (
 )
 
 // deadLetters reads the "dead-letters" section of config-sidestep.
-func deadLetters(v value, l *channel.DeadLetterLimits) {
+func deadLetters(v value, l *flow.DeadLetterLimits) {
 	v.object(fields{
 		"keep":     func(v value) { l.Keep = keepFor(v) },
 		"maxBytes": func(v value) { l.Bytes = byteCount(v, minDeadLetterBytes) },

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // parsed builds the table for a Sequence with the given steps, each in YAML's flow style. The dispatch argument becomes the
 // "dispatch" section of config-sidestep.
-func parsed(t *testing.T, dispatch, template string, steps ...string) (*channel.Table, *manifest.Set) {
+func parsed(t *testing.T, dispatch, template string, steps ...string) (*flow.Table, *manifest.Set) {
 	t.Helper()
 	text := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {dispatch: \"{" + dispatch + "}\"}\n" +
 		"---\napiVersion: flows.knative.dev/v1\nkind: Sequence\nmetadata: {name: s}\nspec:\n" +
@@ -78,13 +78,13 @@ func TestTheShortCircuitIsAlwaysUnlessSomebodySaysOtherwise(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		dispatch, template string
-		want               channel.ShortCircuit
+		want               flow.ShortCircuit
 	}{
-		{"", "", channel.Always},
-		{"shortCircuit: Colocated", "", channel.Colocated},
-		{"shortCircuit: Never", "", channel.Never},
-		{"", "shortCircuit: Colocated", channel.Colocated},
-		{"shortCircuit: Never", "shortCircuit: Always", channel.Always},
+		{"", "", flow.Always},
+		{"shortCircuit: Colocated", "", flow.Colocated},
+		{"shortCircuit: Never", "", flow.Never},
+		{"", "shortCircuit: Colocated", flow.Colocated},
+		{"shortCircuit: Never", "shortCircuit: Always", flow.Always},
 	} {
 		table, _ := parsed(t, tt.dispatch, tt.template, `{uri: "http://a"}`)
 		if got := table.Channels[0].ShortCircuit; got != tt.want {
@@ -125,7 +125,7 @@ data:
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := set.Config.Tuning().DeadLetters, (channel.DeadLetterLimits{Keep: 48 * time.Hour, Bytes: 128 << 20}); got != want {
+	if got, want := set.Config.Tuning().DeadLetters, (flow.DeadLetterLimits{Keep: 48 * time.Hour, Bytes: 128 << 20}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if keys := set.Config.NeedRestart(&manifest.Config{ClaimCheck: set.Config.ClaimCheck}); len(keys) > 0 {

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -170,11 +170,11 @@ func (ix *index) near(missing objectKey) string {
 }
 
 // resolve returns where events for d go: to a channel of this set, or a URL.
-func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Destination, *unresolved) {
+func (ix *index) resolve(d *sequence.Destination, namespace string) (flow.Destination, *unresolved) {
 	if d.Ref == nil {
 		u, why := parseURL(d.URI)
 		if why != "" {
-			return channel.Destination{}, nowhere(uriPart, "bad URL %q: %s", d.URI, why)
+			return flow.Destination{}, nowhere(uriPart, "bad URL %q: %s", d.URI, why)
 		}
 		if ref, moved := ix.serviceAt(d.URI, namespace); ref != nil {
 			return ix.annotatedTarget(moved, d.CACerts, ix.find(*ref, namespace).annotations), nil
@@ -189,31 +189,31 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 		}
 	}
 	if p.why != nil {
-		return channel.Destination{}, p.why
+		return flow.Destination{}, p.why
 	}
 	relative, err := url.Parse(d.URI)
 	switch {
 	case err != nil:
-		return channel.Destination{}, nowhere(uriPart, "bad URL %q: %s", d.URI, withoutURL(err))
+		return flow.Destination{}, nowhere(uriPart, "bad URL %q: %s", d.URI, withoutURL(err))
 	case relative.IsAbs():
-		return channel.Destination{}, nowhere(uriPart, "want a relative URI beside a ref, got %q", d.URI)
+		return flow.Destination{}, nowhere(uriPart, "want a relative URI beside a ref, got %q", d.URI)
 	case p.channel != "" && relative.String() != "" && relative.String() != "/":
-		return channel.Destination{}, nowhere(uriPart, "a channel has one path only; leave %q out", d.URI)
+		return flow.Destination{}, nowhere(uriPart, "a channel has one path only; leave %q out", d.URI)
 	case p.channel != "":
-		return channel.Destination{Channel: p.channel}, nil
+		return flow.Destination{Channel: p.channel}, nil
 	}
 	base, why := parseURL(p.address)
 	if why != "" { // return no error, because decodeService already reports the bad address
-		return channel.Destination{}, nil
+		return flow.Destination{}, nil
 	}
 	u := base.ResolveReference(relative)
 	if _, why := parseURL(u.String()); why != "" {
-		return channel.Destination{}, nowhere(uriPart, "bad URL %q: %s", u, why)
+		return flow.Destination{}, nowhere(uriPart, "bad URL %q: %s", u, why)
 	}
 	return ix.annotatedTarget(u, d.CACerts, p.annotations), nil
 }
 
-func (ix *index) annotatedTarget(u *url.URL, caCerts string, annotations tables.Annotations) channel.Destination {
+func (ix *index) annotatedTarget(u *url.URL, caCerts string, annotations tables.Annotations) flow.Destination {
 	dest := ix.target(u, caCerts)
 	if dest.Channel == "" {
 		annotations.Apply(&dest.Target)
@@ -263,13 +263,13 @@ func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 }
 
 // target returns the destination for a URL: the channel with that address, or else the URL itself.
-func (ix *index) target(u *url.URL, caCerts string) channel.Destination {
+func (ix *index) target(u *url.URL, caCerts string) flow.Destination {
 	if u.User == nil && u.RawQuery == "" {
 		if log, ok := ix.byURL(u); ok {
-			return channel.Destination{Channel: log}
+			return flow.Destination{Channel: log}
 		}
 	}
-	return channel.Destination{Target: egress.Target{URL: u.String(), CACerts: caCerts}}
+	return flow.Destination{Target: egress.Target{URL: u.String(), CACerts: caCerts}}
 }
 
 func (ix *index) byURL(u *url.URL) (log string, ok bool) {

@@ -14,8 +14,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -141,7 +141,7 @@ func TestTheConfigMap(t *testing.T) {
 	}
 	defaults := manifest.Config{
 		Backend: manifest.BackendEmbedded, ClaimCheck: claims,
-		Dispatch: manifest.Dispatch{DrainOnDelete: 30 * time.Second, ShortCircuit: channel.Unsaid, Direct: true},
+		Dispatch: manifest.Dispatch{DrainOnDelete: 30 * time.Second, ShortCircuit: flow.Unsaid, Direct: true},
 	}
 	tests := []struct {
 		name, data string
@@ -205,11 +205,11 @@ func TestTheConfigMap(t *testing.T) {
 				MaxEventBytes: 1 << 30, MaxStructuredBytes: 1 << 20,
 			},
 			Dispatch: manifest.Dispatch{
-				MaxInFlight: 32, ByteBudget: 1 << 30, ShortCircuit: channel.Never, CheckpointAfter: 250 * time.Millisecond, Retry: 3,
+				MaxInFlight: 32, ByteBudget: 1 << 30, ShortCircuit: flow.Never, CheckpointAfter: 250 * time.Millisecond, Retry: 3,
 				Partitions:   3,
 				WaitForStore: true,
 			},
-			DeadLetters: channel.DeadLetterLimits{Keep: 24 * time.Hour, Bytes: 1 << 30},
+			DeadLetters: flow.DeadLetterLimits{Keep: 24 * time.Hour, Bytes: 1 << 30},
 		}},
 		{"who we are at a server", `
   backend: nats
@@ -233,8 +233,8 @@ func TestTheConfigMap(t *testing.T) {
 `, manifest.Config{
 			Backend: manifest.BackendEmbedded,
 			NATS:    manifest.NATS{SyncInterval: 5 * time.Second}, ClaimCheck: claims,
-			Dispatch:    manifest.Dispatch{CheckpointAfter: -1, DrainOnDelete: 30 * time.Second, ShortCircuit: channel.Unsaid, Direct: true, Retry: -1},
-			DeadLetters: channel.DeadLetterLimits{Keep: -1},
+			Dispatch:    manifest.Dispatch{CheckpointAfter: -1, DrainOnDelete: 30 * time.Second, ShortCircuit: flow.Unsaid, Direct: true, Retry: -1},
+			DeadLetters: flow.DeadLetterLimits{Keep: -1},
 		}},
 	}
 	for _, tt := range tests {

@@ -3,8 +3,8 @@ package manifest_test
 import (
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -36,7 +36,7 @@ spec:
       uri: /thumb
     - uri: http://127.0.0.1:9101/thumb
 `
-	for says, want := range map[string]*channel.Shadow{
+	for says, want := range map[string]*flow.Shadow{
 		"":                                     nil,
 		"    sidestep.dev/shadow: \"\"\n":      nil,
 		"    sidestep.dev/shadow: resize-v2\n": {Target: egress.Target{URL: "http://127.0.0.1:9102/thumb", Reference: true, MaxInFlight: 3}, Share: 1},

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -60,13 +60,13 @@ type Address struct {
 // Table builds the table of all channels and their Subscriptions, sorted by name. It also returns the addresses of the declared
 // Sequences, Parallels, workflows, Brokers, Channels and SidestepChannels, sorted by kind in that order and then by namespace and
 // name. Each call returns a new table, which the caller owns.
-func (s *Set) Table(o TableOptions) (*channel.Table, []Address, error) {
+func (s *Set) Table(o TableOptions) (*flow.Table, []Address, error) {
 	if err := o.validate(); err != nil {
 		return nil, nil, fmt.Errorf("make table: %w", err)
 	}
 	b := tableBuilder{set: s, options: o, index: s.index(o), services: s.ServiceNames()}
 	b.build = tables.Builder{
-		ClusterDomain: o.ClusterDomain, ShortCircuit: s.Config.Dispatch.ShortCircuit.Or(channel.Always),
+		ClusterDomain: o.ClusterDomain, ShortCircuit: s.Config.Dispatch.ShortCircuit.Or(flow.Always),
 		MaxBacklog: s.Config.Dispatch.MaxBacklog, Retry: s.Config.Dispatch.Retries(), NoAnswers: s.Config.Dispatch.NoAnswers,
 	}
 	channels, subs := s.expand()
@@ -76,8 +76,8 @@ func (s *Set) Table(o TableOptions) (*channel.Table, []Address, error) {
 	slices.SortFunc(subs, func(x, y sequence.Subscription) int {
 		return cmp.Or(cmp.Compare(x.Namespace, y.Namespace), cmp.Compare(x.Name, y.Name))
 	})
-	t := &channel.Table{}
-	byLog := make(map[string]*channel.Channel, len(channels))
+	t := &flow.Table{}
+	byLog := make(map[string]*flow.Channel, len(channels))
 	for i := range channels {
 		c := b.build.Channel(&channels[i])
 		c.URL = b.url(c.Namespace, c.Name)
@@ -112,7 +112,7 @@ type tableBuilder struct {
 }
 
 // route connects Triggers to their Brokers in the table. It flags each Broker's channel, and copies each Trigger's settings to its channel.
-func (b *tableBuilder) route(channels map[string]*channel.Channel) {
+func (b *tableBuilder) route(channels map[string]*flow.Channel) {
 	b.kinds = make(map[string]string)
 	for _, one := range b.set.brokers {
 		log := one.Namespace + "/" + one.ChannelName()
@@ -121,7 +121,7 @@ func (b *tableBuilder) route(channels map[string]*channel.Channel) {
 	for _, t := range b.set.triggers {
 		log := t.Namespace + "/" + t.ChannelName()
 		c := channels[log]
-		c.Trigger, b.kinds[log] = &channel.Trigger{Broker: b.index.referents[t.broker].channel, Filter: t.filter}, sequence.TriggerKind
+		c.Trigger, b.kinds[log] = &flow.Trigger{Broker: b.index.referents[t.broker].channel, Filter: t.filter}, sequence.TriggerKind
 		c.Join = t.join
 		c.Hosts = nil // a Trigger's channel accepts no events from outside
 	}
@@ -133,7 +133,7 @@ func (b *tableBuilder) url(namespace, name string) string {
 	return u.Scheme + "://" + u.Host + "/" + namespace + "/" + name
 }
 
-func (b *tableBuilder) subscription(s *sequence.Subscription, log string) (*channel.Subscription, error) {
+func (b *tableBuilder) subscription(s *sequence.Subscription, log string) (*flow.Subscription, error) {
 	c := b.index.channels[log]
 	if c == nil {
 		return nil, fmt.Errorf("no channel %q", s.Channel.Name)
@@ -165,7 +165,7 @@ func (b *tableBuilder) subscription(s *sequence.Subscription, log string) (*chan
 	return b.build.Subscription(c, in), nil
 }
 
-func (b *tableBuilder) destination(d *sequence.Destination, namespace string) (*channel.Destination, error) {
+func (b *tableBuilder) destination(d *sequence.Destination, namespace string) (*flow.Destination, error) {
 	if d == nil {
 		return nil, nil
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -138,7 +138,7 @@ func TestTables(t *testing.T) {
 
 func uid(kind, namespace, name string) string { return kind + "." + namespace + "." + name }
 
-func drawTable(table *channel.Table, addresses []manifest.Address) string {
+func drawTable(table *flow.Table, addresses []manifest.Address) string {
 	var b strings.Builder
 	for _, a := range addresses {
 		fmt.Fprintf(&b, "%s %s/%s %s\n", a.Kind, a.Namespace, a.Name, a.URL)
@@ -181,7 +181,7 @@ func drawTarget(t egress.Target) string {
 	return t.URL
 }
 
-func drawDestination(d *channel.Destination) string {
+func drawDestination(d *flow.Destination) string {
 	switch {
 	case d == nil:
 		return "none"

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -36,7 +36,7 @@ spec:
 		if err != nil {
 			t.Fatal(err)
 		}
-		trigger := table.Channels[slices.IndexFunc(table.Channels, func(c *channel.Channel) bool { return c.Trigger != nil })].Trigger
+		trigger := table.Channels[slices.IndexFunc(table.Channels, func(c *flow.Channel) bool { return c.Trigger != nil })].Trigger
 		var got []string
 		for _, e := range []*event.Event{
 			{ID: "both", Type: "order.paid", Attributes: []event.Attribute{{Name: "subject", Value: "shoes"}}},

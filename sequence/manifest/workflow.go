@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
@@ -311,7 +310,7 @@ func (b *tableBuilder) wakesOf(w *workflowFile) (wakes map[string]string) {
 }
 
 // addWorkflows attaches each workflow to its Subscription, as the step to run.
-func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error {
+func (b *tableBuilder) addWorkflows(channels map[string]*flow.Channel) error {
 	for _, w := range b.set.workflows {
 		c := channels[w.Namespace+"/"+w.Name]
 		step := &flow.Workflow{Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Targets: map[string]flow.Destination{}}

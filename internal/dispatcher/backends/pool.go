@@ -10,10 +10,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 const (
@@ -111,7 +111,7 @@ var errSmall = errors.New("it does not take records that are large enough")
 // fits returns an error if b cannot store an event whose data is as large as the given threshold, in bytes.
 func fits(b backend.Backend, threshold int64) error {
 	record := int64(b.Limits().MaxRecordBytes)
-	maxData := record - channel.MaxAttributeBytes
+	maxData := record - flow.MaxAttributeBytes
 	if threshold <= maxData {
 		return nil
 	}
@@ -123,5 +123,5 @@ func fits(b backend.Backend, threshold int64) error {
 		advice += fmt.Sprintf(", or lower claim-check.threshold to %d", maxData)
 	}
 	return fmt.Errorf("%w: it takes %d bytes, and a record has up to %d of data (claim-check.threshold) and %d of attributes: %s",
-		errSmall, record, threshold, channel.MaxAttributeBytes, advice)
+		errSmall, record, threshold, flow.MaxAttributeBytes, advice)
 }

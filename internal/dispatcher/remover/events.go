@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -36,7 +35,7 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 
 // AddInInnerFlows adds the events that the removed channel c has sent into nested flows, and that will come back to c. The search reads a
 // limited number of records. If it gives up while e is still empty, it adds a dummy event, so that c does not look drained.
-func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
+func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *flow.Table, c *flow.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
 			var to flow.Return
@@ -61,8 +60,8 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 }
 
 // IsReturnTo reports whether an event that is in a nested flow will come back to channel c, or to any other step of c's flow.
-func IsReturnTo(to flow.Return, c *channel.Channel) bool {
-	return slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool {
+func IsReturnTo(to flow.Return, c *flow.Channel) bool {
+	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool {
 		return to.UID == s.UID || to.Flow != "" && to.Flow == s.Part.Flow && to.Namespace == s.Namespace
 	})
 }
@@ -76,7 +75,7 @@ func returnsOf(r *backend.Record) flow.Returns {
 }
 
 // innerGroups returns the consumer groups of all flows that the steps of c call, directly or indirectly. It skips removed flows.
-func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) {
+func innerGroups(t *flow.Table, c *flow.Channel) (groups []records.Group) {
 	seen := map[string]bool{"": true}
 	var follow func(log string)
 	follow = func(log string) {
@@ -84,7 +83,7 @@ func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) 
 			return
 		}
 		seen[log] = true
-		at := slices.IndexFunc(t.Channels, func(c *channel.Channel) bool { return c.LogName() == log })
+		at := slices.IndexFunc(t.Channels, func(c *flow.Channel) bool { return c.LogName() == log })
 		if at < 0 || t.Channels[at].Broker || t.Channels[at].Draining {
 			return
 		}

@@ -1,7 +1,7 @@
 package remover
 
 import (
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -24,7 +24,7 @@ func FlowOf(log string) Flow {
 }
 
 // FlowsOf returns the Flows of a table.
-func FlowsOf(t *channel.Table) *Flows {
+func FlowsOf(t *flow.Table) *Flows {
 	f := &Flows{living: make(map[Flow]bool), needs: make(map[string][]string)}
 	removed := make(map[string]bool)
 	for _, c := range t.Channels {
@@ -44,7 +44,7 @@ func FlowsOf(t *channel.Table) *Flows {
 			f.join(log, first[of])
 		}
 		for _, s := range c.Subscriptions {
-			for _, to := range []*channel.Destination{s.Reply, s.DeadLetter} {
+			for _, to := range []*flow.Destination{s.Reply, s.DeadLetter} {
 				if to != nil && removed[to.Channel] {
 					f.needs[log] = append(f.needs[log], to.Channel)
 				}

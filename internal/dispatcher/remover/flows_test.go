@@ -6,22 +6,22 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
 // table builds a channel from each line, whose form is "name [> reply | calls flow]". A leading '-' marks the channel as removed.
-func table(lines ...string) *channel.Table {
-	t := new(channel.Table)
+func table(lines ...string) *flow.Table {
+	t := new(flow.Table)
 	for _, line := range lines {
 		words := strings.Fields(line)
 		name, removed := strings.CutPrefix(words[0], "-")
-		s := new(channel.Subscription)
+		s := new(flow.Subscription)
 		if len(words) > 1 && words[1] == ">" {
-			s.Reply = &channel.Destination{Channel: "n/" + words[2]}
+			s.Reply = &flow.Destination{Channel: "n/" + words[2]}
 		} else if len(words) > 1 {
 			s.Calls = "n/" + words[2]
 		}
-		t.Channels = append(t.Channels, &channel.Channel{Namespace: "n", Name: name, Draining: removed, Subscriptions: []*channel.Subscription{s}})
+		t.Channels = append(t.Channels, &flow.Channel{Namespace: "n", Name: name, Draining: removed, Subscriptions: []*flow.Subscription{s}})
 	}
 	return t
 }
@@ -29,7 +29,7 @@ func table(lines ...string) *channel.Table {
 func TestWhichChannelsAnEventNeeds(t *testing.T) {
 	const a0, a1, a2, b0 = "a-kn-sequence-0", "a-kn-sequence-1", "a-kn-sequence-2", "b-kn-sequence-0"
 	for name, tt := range map[string]struct {
-		table *channel.Table
+		table *flow.Table
 		at    string
 		want  []string
 	}{

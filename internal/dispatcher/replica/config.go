@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
@@ -151,7 +152,7 @@ type Life struct {
 	// StepName, if set, returns the display name of the step at an address, or "" if the step has no name.
 	StepName func(address string) string
 	// Conditions, if set, returns the channels that are not ready and the refused edits, for the list of steps and the metrics.
-	Conditions func() telemetry.Conditions
+	Conditions func() tables.Conditions
 	// Describe, if set, completes a listed step with the cluster's information about the step's address.
 	Describe func(step *adminapi.Step, address string)
 	// Front, if set, is middleware that wraps the admin server's handler.

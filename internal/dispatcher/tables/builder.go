@@ -8,17 +8,17 @@ package tables
 import (
 	"cmp"
 
-	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/shadow"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // Builder holds the defaults for the fields that an object omits.
 type Builder struct {
 	ClusterDomain string
-	ShortCircuit  channel.ShortCircuit
+	ShortCircuit  flow.ShortCircuit
 	MaxBacklog    int64
 	Retry         int
 	NoAnswers     bool
@@ -26,21 +26,21 @@ type Builder struct {
 
 // ShortCircuit parses the setting that says when an event may go from one step to the next without being stored. It returns channel.Unsaid
 // if the name is empty or unknown.
-func ShortCircuit[S ~string](name S) channel.ShortCircuit {
+func ShortCircuit[S ~string](name S) flow.ShortCircuit {
 	switch name {
 	case sequence.ShortCircuitColocated:
-		return channel.Colocated
+		return flow.Colocated
 	case sequence.ShortCircuitAlways:
-		return channel.Always
+		return flow.Always
 	case sequence.ShortCircuitNever:
-		return channel.Never
+		return flow.Never
 	}
-	return channel.Unsaid
+	return flow.Unsaid
 }
 
 // Channel builds a channel, without its subscriptions and its URL.
-func (b Builder) Channel(c *sequence.Channel) *channel.Channel {
-	out := &channel.Channel{
+func (b Builder) Channel(c *sequence.Channel) *flow.Channel {
+	out := &flow.Channel{
 		Namespace:       c.Namespace,
 		Name:            c.Name,
 		Hosts:           []string{sequence.Host(c.Namespace, c.Name, b.ClusterDomain)},
@@ -72,7 +72,7 @@ func (b Builder) Channel(c *sequence.Channel) *channel.Channel {
 // Subscription is a subscription with its addresses resolved. Destinations that are not configured are nil.
 type Subscription struct {
 	UID, Name                     string
-	Subscriber, Reply, DeadLetter *channel.Destination
+	Subscriber, Reply, DeadLetter *flow.Destination
 	Delivery                      *sequence.Delivery
 	Step                          Step
 }
@@ -93,11 +93,11 @@ type Step struct {
 }
 
 // Subscription builds a subscription of the channel c. The result shares s's destinations rather than copying them.
-func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Subscription {
-	out := &channel.Subscription{
+func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *flow.Subscription {
+	out := &flow.Subscription{
 		UID: s.UID, Namespace: c.Namespace, Name: s.Name, Reply: s.Reply, DeadLetter: s.DeadLetter,
 		Policy:       policy(s.Delivery),
-		Part:         channel.Part(sequence.PartOf(c.Name, s.Name)),
+		Part:         flow.Part(sequence.PartOf(c.Name, s.Name)),
 		Unrepeatable: s.Step.Unrepeatable,
 	}
 	if s.Delivery.Silent() && !out.Unrepeatable {
@@ -110,7 +110,7 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Sub
 		out.AnswersWithin, out.Elsewhere = step.AnswersWithin, step.Elsewhere
 		out.RetryOmitted = b.Retry > 0 && !out.Unrepeatable && !s.Delivery.Silent() && s.Delivery.Retry == nil
 		step.Apply(out.Subscriber)
-		if shadow, err := channel.ShadowOf(out.Subscriber, step.ShadowURL, cmp.Or(step.ShadowShare, 1)); err == nil {
+		if shadow, err := shadow.Of(out.Subscriber, step.ShadowURL, cmp.Or(step.ShadowShare, 1)); err == nil {
 			step.OfShadow.limit(&shadow.Target)
 			out.Shadow = shadow
 		}

@@ -357,4 +357,18 @@ var rules = []rule{
 			"channel/internal/channeltest", "channel/internal/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},
+	{
+		name:    "packages that only supply a dispatcher do not import the engine",
+		instead: "import the package that defines the name, such as channel/flow, and not its alias in package channel",
+		of: []string{
+			"colocate", "sequence/manifest", "kube/direct", "kube/secrets", "kube/watch",
+			"internal/dispatcher/backends", "internal/dispatcher/remover", "internal/dispatcher/tables",
+		}, deep: true, never: append([]string{"channel"}, subsystems...),
+	},
+	{
+		name:    "only tests keep payloads in memstore",
+		instead: "open a store with internal/dispatcher/payloadstores",
+		of:      []string{"..."}, except: []string{"channel/internal/channeltest", "channel/internal/enginetest"},
+		never: []string{"internal/testing/memstore"},
+	},
 }

@@ -17,14 +17,12 @@ STATICCHECK := -exec "env GOGC=400" honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # The modules beside the main one: what they need stays out of it.
 MODULES := hack/bench hack/conformance hack/s3 hack/nats210 hack/dist hack/monitoring hack/browser
-# Those with tests that run by themselves.
-TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
-# Those without: they are what tests on a cluster need.
+# The modules that tests on a cluster need.
 # hack/k8s/knative names programs to build, and has no code.
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test cover test-release test-race test-cluster-race test-modules test-archives lint-clouds check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -36,52 +34,72 @@ run: ## the same, but stay up and print the curl line to try
 	@$(GO) run ./hack/demo --stay
 
 build: ## build the programs into bin/
-	$(GO) build -trimpath -o bin/ ./cmd/...
+	$(GO) build -o bin/ ./cmd/...
 
-# Our packages, but for those that need a cluster.
-PACKAGES = $$($(GO) list ./... | grep -v -e /kube/livetest -e /kube/e2etest)
-# Their long tests start our programs, which are built without the race detector: it would watch only the tests.
-# The long test of sidestep test compares with runs that have real timeouts.
-RACE_IF_SHORT := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow/workflowtest
-# The other three only compute. The tests of channel/internal/workflows run the interpreter concurrently, under the detector.
-PLAIN := $(RACE_IF_SHORT) ./internal/workflow ./internal/testing/archtest ./config/samples/pictures
+# Everything builds with Go's default flags or with RACE, so that all targets, and a plain "go test", share the build cache. The tag
+# lean only leaves files out. SQLite is generated code for one goroutine, which the detector would only slow down.
+RACE := -race -gcflags=github.com/ncruces/go-sqlite3-wasm/...=-race=false
+# The detector would sleep for a second at the end of each package.
+export GORACE = atexit_sleep_ms=0
+# Many tests mostly wait, for a start or for redeliveries, so more run at once than there may be processors.
+CHECK := -vet=off -shuffle=on -timeout 40m -p 3
 
-# On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 # With more memory the compiler, the linker and the simulations need less processor time.
 # It does not shuffle, as that would turn off Go's test cache.
 TESTFLAGS ?= -short
 test: export GOGC ?= 400
 test: export SIDESTEP_FEW_SEEDS ?= 1
-test: ## what to run after a change: every package (or PACKAGES=./colocate/...), without what takes long
-	$(GO) test $(TESTFLAGS) -vet=off -timeout 40m $(PACKAGES)
+test: ## after a change: all that needs only Go (or PACKAGES=./colocate/...)
+	@packages=$$(hack/packages light $(PACKAGES)) && $(GO) test -tags lean $(TESTFLAGS) -vet=off -timeout 40m $$packages
 
-check: ## every test, with the race detector, on real brokers, and those of the modules beside the main one
-	@$(MAKE) --no-print-directory check-plain
-	@$(MAKE) --no-print-directory check-race
-	@$(MAKE) --no-print-directory check-modules
+# Tests of one package exercise many others, so each counts for all the product's packages that it links.
+cover: ## what "make test" covers: prints the total, and writes .cache/cover.html
+	@mkdir -p .cache
+	@$(MAKE) --no-print-directory test TESTFLAGS="-short -coverprofile=.cache/cover.out \
+		-coverpkg=$$($(GO) list -tags lean -deps . ./cmd/dispatcher ./cmd/sidecar ./internal/admin/... | grep "^$$($(GO) list -m)" | paste -sd , -)" \
+		>.cache/cover.log || { cut -c -200 .cache/cover.log; exit 1; }
+	@$(GO) tool cover -html=.cache/cover.out -o .cache/cover.html
+	@$(GO) tool cover -func=.cache/cover.out | tail -n 1 | tr -s '\t'
 
-# The tests of programs mostly wait, for a start or for redeliveries, so more run at once than there may be processors.
+check: test check-plain check-race check-modules ## also the tests with large clients, real brokers and the race detector; .ci/run adds linters and an API server
+
+check-plain: export SIDESTEP_FEW_SEEDS ?= 1
 check-plain:
-	$(GO) test -vet=off -shuffle=on -timeout 40m -parallel 4 $(PLAIN)
-	@hack/test-without-race
+	@packages=$$(hack/packages plain) && $(GO) test $(CHECK) -parallel 4 $$packages
 
-# Of three packages one usually waits for a broker. The detector would sleep for a second at the end of each.
-check-race: export GORACE = atexit_sleep_ms=0
 check-race:
-	$(GO) test -race -vet=off -shuffle=on -timeout 40m -p 3 $$(echo "$(PACKAGES)" | grep -vxF "$$($(GO) list $(PLAIN))")
-	$(GO) test -race -short -vet=off -shuffle=on -timeout 40m $(RACE_IF_SHORT)
+	@packages=$$(hack/packages race) && $(GO) test $(RACE) $(CHECK) $$packages && hack/test-without-race $$packages
 
-# Of the modules only the benchmarks have goroutines worth watching: the others start our programs, or compare values.
 check-modules:
-	@for m in $(TESTED); do \
-		race=; [ $$m != hack/bench ] || race=-race; \
-		echo "$(GO) -C $$m test $$race ./..."; \
-		$(GO) -C $$m test $$race -vet=off -shuffle=on -timeout 20m ./... || exit 1; \
-	done
+	$(GO) -C hack/conformance test $(CHECK) ./...
+	$(GO) -C hack/monitoring test $(CHECK) ./...
+	$(GO) -C hack/browser test $(CHECK) ./...
+	$(GO) -C hack/dist test -short $(CHECK) ./...
 	@hack/kafka which
 
+PARTS ?= test-race test-cluster-race test-modules fuzz simulate lint-clouds lint-cluster test-archives \
+	test-long test-limits test-bounds test-nats test-helm e2e test-upgrade test-store
+test-release: ## before a release: all that .ci/run leaves out (as root; Helm 4; half a day); it resumes, and PARTS="fuzz e2e" chooses
+	@hack/resume $(PARTS)
+
+# The long tests of these packages start our programs, which are built without the race detector, or compare with real timeouts.
+RACE_IF_SHORT := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow/workflowtest
+test-race:
+	@packages=$$(hack/packages all | grep -vxF $(RACE_IF_SHORT:%=-e %)) && $(GO) test $(RACE) $(CHECK) $$packages
+	$(GO) test $(RACE) -short $(CHECK) $(RACE_IF_SHORT)
+
+test-modules:
+	$(GO) -C hack/bench test $(RACE) $(CHECK) ./...
+	$(GO) -C hack/dist test $(CHECK) ./...
+
+test-archives:
+	$(GO) -C hack/dist run . -version v0.0.0-test -out $(CURDIR)/.cache/dist $(RELEASEFLAGS)
+
 test-cluster: ## test the controller against a real API server (as root; builds one once, in minutes)
-	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test -race -vet=off -count=1 -timeout 60m ./kube/livetest/
+	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test -vet=off -count=1 -timeout 60m ./kube/livetest/
+
+test-cluster-race:
+	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) test $(RACE) -vet=off -count=1 -timeout 60m ./kube/livetest/
 
 test-helm: ## follow the manual with Helm 4, which must be in PATH, on a real API server (as root)
 	hack/k8s/with-control env SIDESTEP_CLUSTER=1 $(GO) -C hack/dist test -vet=off -count=1 -run Helm4 .
@@ -105,7 +123,7 @@ e2e: ## all on a real cluster: install, our tests, Knative's own suite, uninstal
 test-store: ## on a real cluster with 2,000 orders: a restore into a new cluster, a full disk, and growth to three pods (as root; Helm 4)
 	hack/test-store
 
-test-upgrade: ## upgrade a cluster from the first release and take it back, under load (KUBECONFIG; as root; about 10 minutes)
+test-upgrade: ## upgrade a cluster from the first release and take it back, under load (as root; about 10 minutes)
 	hack/upgrade
 
 simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
@@ -129,11 +147,14 @@ lint-code:
 		$(GO) -C $$m vet ./... && $(GO) -C $$m mod tidy -diff && \
 		(cd $$m && $(GO) run $(STATICCHECK) ./...) || exit 1; \
 	done
-	$(GO) vet -tags 'gcs azure' ./claimcheck/... ./with/s3
-	$(GO) build -tags nocluster -o /dev/null ./cmd/dispatcher
-	$(GO) build -tags lean -o /dev/null ./cmd/dispatcher
+	$(GO) build -tags nocluster -ldflags=-w -o /dev/null ./cmd/dispatcher
+	$(GO) build -tags lean -ldflags=-w -o /dev/null ./cmd/dispatcher
 	@hack/check-files
 	@hack/check-api
+
+# The clients of Google's and Azure's stores are in no default build, and take minutes to compile.
+lint-clouds:
+	$(GO) vet -tags 'gcs azure' ./claimcheck/... ./with/s3
 
 audit: ## look for known vulnerabilities, and licences that are not allowed, in all that the programs link
 	@hack/check-dependencies

@@ -79,9 +79,9 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 }
 
 // goCommand returns a go command that is tuned for a fast first build. It omits the Kubernetes, Kafka, S3 and gRPC clients, which
-// are most of the code. It also disables inlining in SQLite (half the compile time), and lets the compiler run fewer GC cycles.
+// are most of the code. It also lets the compiler run fewer GC cycles.
 func goCommand(ctx context.Context, root, verb string, args ...string) *exec.Cmd {
-	quick := []string{verb, "-tags=lean", "-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-l"}
+	quick := []string{verb, "-tags=lean"}
 	cmd := exec.CommandContext(ctx, "go", append(quick, args...)...)
 	cmd.Dir = root
 	cmd.Env = append([]string{"GOGC=400", "GOMEMLIMIT=1GiB"}, os.Environ()...) // the user's own values win

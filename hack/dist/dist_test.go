@@ -17,6 +17,9 @@ import (
 // made builds a release for one platform, with only the smallest program.
 func made(t *testing.T) *release {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("builds with the flags of a release")
+	}
 	r := &release{version: "v0.0.1", registry: "registry.example/sidestep", root: "../..", out: filepath.Join(t.TempDir(), "dist"), log: io.Discard}
 	if err := r.find(t.Context()); err != nil {
 		t.Fatal(err)

@@ -41,6 +41,9 @@ func command(t *testing.T, dir string, env []string, name string, args ...string
 
 // The binary from "go install" must run a flow in an otherwise empty directory.
 func TestGoInstallGivesAProgramThatRuns(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles the module anew")
+	}
 	t.Parallel()
 	env, commit := fetched(t)
 	empty := t.TempDir()
@@ -89,6 +92,9 @@ spec:
 
 // The example of package channel must build and run in a third-party module.
 func TestPackagesCanBeImported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles the module anew")
+	}
 	t.Parallel()
 	env, commit := fetched(t)
 	mine := t.TempDir()

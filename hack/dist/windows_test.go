@@ -223,6 +223,9 @@ spec:
 
 // On Windows, events must pass through a flow, and survive on disk while the step is down and the dispatcher is stopped.
 func TestTheProgramsRunOnWindows(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compiles the module anew")
+	}
 	t.Parallel()
 	w := newWindows(t)
 	for _, program := range []string{"dispatcher", "sidestep"} {

@@ -13,6 +13,7 @@ import (
 // pkg is a package as printed by "go list -json".
 type pkg struct {
 	ImportPath string
+	Name       string
 	Standard   bool
 	Imports    []string
 }
@@ -22,7 +23,7 @@ type graph map[string]pkg
 // load lists this module's packages and all their dependencies, excluding tests.
 func load(t *testing.T) graph {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Standard,Imports", module+"/...")
+	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Name,Standard,Imports", module+"/...")
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -203,7 +204,7 @@ func graphOf(imports [][2]string) graph {
 		from, fromStd := full(pair[0])
 		to, toStd := full(pair[1])
 		p := g[from]
-		g[from] = pkg{from, fromStd, append(p.Imports, to)}
+		g[from] = pkg{ImportPath: from, Standard: fromStd, Imports: append(p.Imports, to)}
 		if _, known := g[to]; !known {
 			g[to] = pkg{ImportPath: to, Standard: toStd}
 		}

@@ -107,8 +107,8 @@ func (m *mover) forward(commands, old string) {
 // check stops the senders. No event may have been refused, and each must have met each step once, and the collector that often.
 func (m *mover) check(arrivals int, steps ...string) {
 	t := m.shell.t
-	m.sh("kubectl delete pingsource tick")
 	m.stop()
+	m.sh("kubectl delete pingsource tick") // last, since the policy that admits the client is not ready without it
 	if refused := m.posted().Refused; len(refused) > 0 {
 		t.Errorf("refused: %v", refused)
 	}
@@ -182,17 +182,20 @@ spec:
 	m.check(2, "a", "b")
 }
 
-func TestAdoptMovesABroker(t *testing.T) {
+func TestAdoptMovesABrokerAndBack(t *testing.T) {
 	m := newMover(t)
 	m.apply(shopBroker + `
 apiVersion: eventing.knative.dev/v1
 kind: Trigger
 metadata: {name: a}
 spec: {broker: shop, filters: [not: {exact: {type: answered}}], subscriber: {ref: {apiVersion: v1, kind: Service, name: a}}}`)
-	m.admit("answers", shopRef, "ref: {apiVersion: eventing.knative.dev/v1, kind: Trigger, name: a}")
 	m.sh("kubectl wait --for=condition=Ready --timeout=3m triggers --all")
+	m.admit("answers", shopRef, "ref: {apiVersion: eventing.knative.dev/v1, kind: Trigger, name: a}")
 	m.load("eventing.knative.dev/v1", "Broker", "shop")
 	m.say(m.sh(m.documented("moving.md", "adopt broker/shop")))
 	m.leave("broker", "shop", "shop-sidestep")
+	m.sh(`sidestep adopt shop-sidestep --to MTChannelBasedBroker --name shop-back | kubectl apply -f -
+		kubectl wait --for=condition=Ready --timeout=3m brokers,triggers --all`)
+	m.leave("broker", "shop-sidestep", "shop-back")
 	m.check(1, "a")
 }

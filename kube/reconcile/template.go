@@ -78,7 +78,7 @@ func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reaso
 			if !w.reachable {
 				return "", "", nil // the channel is in nobody's way, and ChannelServiceReady says to delete it
 			}
-			return v1alpha1.ReasonKindEdited, fmt.Sprintf("%s %s was edited to use %s, but SidestepChannel %s keeps the address, so senders get 503. %s",
+			return v1alpha1.ReasonKindEdited, fmt.Sprintf("%s %s was edited to use %s, but SidestepChannel %s keeps the address, so senders get 503 once it has drained. %s",
 				owner.Kind, owner.Name, kind, w.c.Name, undoKindEdit(w.c.Namespace, owner, v1alpha1.GroupVersion.String(), v1alpha1.Kind)), nil
 		}
 		if unknown = misspelt(whole); edited {

@@ -107,6 +107,7 @@ func (d *document) warnOfMisplacedAnnotations() {
 	var known []string
 	switch d.kind {
 	case "Sequence", "Parallel":
+		known = []string{annotationPrefix + "allow-channel-change"} // read by the admission policy
 	case "Broker":
 		known = []string{sequence.DeduplicateAnnotation, sequence.HistoryAnnotation, shortCircuitAnnotation}
 	case "Trigger":
@@ -115,7 +116,7 @@ func (d *document) warnOfMisplacedAnnotations() {
 		return
 	}
 	advice := "a flow's settings go into channelTemplate.spec, and a step's annotations on its Service"
-	if known != nil {
+	if d.kind == "Broker" || d.kind == "Trigger" {
 		advice = "it takes " + strings.ReplaceAll(wordList(known, "and"), annotationPrefix, "")
 	}
 	for _, key := range slices.Sorted(maps.Keys(d.meta.annotationAt)) {

@@ -163,8 +163,12 @@ func (m *move) copyFlow(ctx context.Context, peers []object) (err error) {
 	if m.copy, err = m.add(fresh, peers); err != nil {
 		return err
 	}
+	if m.forwardsTo() == m.Name {
+		m.plan.Notes = nil // the differences were named while the user could still act on them
+		return nil
+	}
 	for _, field := range []string{"steps", "branches", "reply"} {
-		if m.forwardsTo() != m.Name && !reflect.DeepEqual(m.old.value("spec", field), m.copy.value("spec", field)) {
+		if !reflect.DeepEqual(m.old.value("spec", field), m.copy.value("spec", field)) {
 			m.note("spec.%s differs between %s and its copy. The copy is left as it is.", field, m.old.id())
 		}
 	}

@@ -92,7 +92,7 @@ func TestForwardingWaitsUntilTheCopyAdmitsIt(t *testing.T) {
 	has(t, plan(t, withStatus{objects}), "does not obey", "!"+forwarding)
 	objects = append(objects, parse(t, `{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel,
   metadata: {name: orders-sidestep-kn-sequence-0}, status: {policies: [name: orders-sidestep-orders-sidestep-forwarded]}}`)...)
-	has(t, plan(t, withStatus{objects}), forwarding, "delete eventpolicy/p eventpolicy/orders-sidestep-forwarded sequence/orders")
+	has(t, plan(t, withStatus{objects}), forwarding, "delete sequence/orders eventpolicy/p")
 }
 
 func TestMeaningIsKeptOrNamed(t *testing.T) {
@@ -109,8 +109,8 @@ func TestMeaningIsKeptOrNamed(t *testing.T) {
 		"unordered Trigger":   {broker("Kafka", ""), []string{"class:Sidestep", "Retention", "!PerKey"}},
 		"RabbitMQ":            {broker("RabbitMQBroker", ""), []string{"ordering:PerKey", "one event at a time"}},
 		"parallel RabbitMQ":   {broker("RabbitMQBroker", parallelismAnnotation+`: "10"`), []string{"parallelism 10", "!PerKey"}},
-		"guarded Broker":      {append(broker("Kafka", ""), policy(`from: [sub: till]`)), []string{"kind:Trigger,name:pay-orders-sidestep}"}},
-		"policy by ref":       {with(policy(`to: [ref: ` + toOrders + `], from: [sub: till], filters: [cesql: x]`)), []string{"filters:[{cesql:x}],from:[{sub:till}]", "name:orders-kn-sequence-0"}},
+		"guarded Broker":      {append(broker("Kafka", ""), policy(`from: [sub: till]`)), []string{"shop:pay-orders-sidestep-oidc-eventing.knative.dev-trigger"}},
+		"policy by ref":       {with(policy(`to: [ref: ` + toOrders + `], from: [sub: till], filters: [cesql: x]`)), []string{"filters:[{cesql:x}],from:[{sub:till}]", "shop:orders-kn-sequence-0-oidc-messaging.knative.dev-subscription"}},
 		"policy by label":     {with(policy(selector + `matchLabels: {team: a}}]`)), []string{"-forwarded", "!till"}},
 		"policy of others":    {with(policy(selector + `matchExpressions: [{key: team, operator: NotIn, values: [a]}]}]`)), []string{"!kind:EventPolicy"}},
 		"policy of the reply": {with(policy(`to: [ref: {kind: Broker, name: out}], from: [ref: {kind: Subscription, name: orders-kn-sequence-1}]`)), []string{"name:orders-sidestep-kn-sequence-1", "!-forwarded"}},

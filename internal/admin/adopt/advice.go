@@ -50,5 +50,5 @@ func (m *move) advise(ctx context.Context) {
 	if onSidestep(m.old) {
 		idle = `"sidestep flows" shows neither rate, lag nor dead letters for it`
 	}
-	m.note("The old flow can go when no sender is left, and %s:\n  %s delete %s", idle, kubectl, strings.Join(append(m.obsolete, m.old.id()), " "))
+	m.note("The old flow can go when no sender is left, and %s:\n  %s delete %s", idle, kubectl, strings.Join(append([]string{m.old.id()}, m.obsolete...), " "))
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -44,7 +45,9 @@ func (m *move) copyPolicies(ctx context.Context) error {
 	if own == nil || m.old.kind() != sequence.SequenceKind {
 		return nil
 	}
-	m.obsolete = append(m.obsolete, own.id())
+	if m.Namespace == "" {
+		m.obsolete = append(m.obsolete, own.id()) // it has a ref to the old flow
+	}
 	return m.awaitPolicy(ctx, own)
 }
 
@@ -52,12 +55,15 @@ func (m *move) copyPolicies(ctx context.Context) error {
 func (m *move) translate(p object) (wanted []object) {
 	var senders, renamed []any
 	for _, from := range p.list("spec", "from") {
-		if sub := from.text("sub"); m.isOldAccount(sub) {
+		if sub := from.text("sub"); m.isOldAccount(sub) && p.text("metadata", "labels", copyLabel) == "" {
 			m.note("%s admits %s, which seems to be an account of the old flow. The copy has other accounts: admit them too.", m.where(p), sub)
 		}
 		if name := m.nameInCopy(from.at("ref"), p.namespace()); name != "" {
 			from = asObject(clone(from))
 			from.set(name, "ref", "name")
+			if from.text("ref", "kind") == triggers.Kind && !onSidestep(m.copy) {
+				from = m.account(triggers, name)
+			}
 			renamed = append(renamed, from)
 		}
 		senders = append(senders, from)
@@ -117,11 +123,11 @@ func (m *move) ownPolicy() object {
 	var from []any
 	suffix := "-triggers"
 	for _, name := range slices.Sorted(maps.Keys(m.triggers)) {
-		from = append(from, object{"ref": m.triggers[name].ref()})
+		from = append(from, m.account(triggers, m.triggers[name].name()))
 	}
 	if m.old.kind() == sequence.SequenceKind {
 		suffix = "-forwarded"
-		from = []any{object{"ref": object{"apiVersion": subscriptions.APIVersion, "kind": subscriptions.Kind, "name": entrance(m.old)}}}
+		from = []any{m.account(subscriptions, entrance(m.old))}
 	}
 	if from == nil {
 		return nil
@@ -130,6 +136,17 @@ func (m *move) ownPolicy() object {
 		"apiVersion": policies.APIVersion, "kind": policies.Kind, "metadata": object{"namespace": m.old.namespace()},
 		"spec": object{"to": []any{object{"ref": m.copy.ref()}}, "from": from},
 	}, sequence.ChildName(m.Name, suffix))
+}
+
+// account returns the entry of a policy that admits a Subscription or Trigger. It prefers the name of its OIDC account, because a
+// policy with a ref is ready only while that account exists. Knative's Broker and its new Triggers would wait for each other, and
+// the policy would have to be deleted with the old flow, at which a channel refuses events for a moment.
+func (m *move) account(of capture.Resource, name string) object {
+	if m.Namespace == "" {
+		return object{"ref": object{"apiVersion": of.APIVersion, "kind": of.Kind, "name": name}}
+	}
+	account := sequence.ChildName(name, "-oidc-"+group(of.APIVersion)+"-"+of.Kind)
+	return object{"sub": "system:serviceaccount:" + m.Namespace + ":" + strings.ToLower(account)}
 }
 
 // awaitPolicy holds the second stage back until the copy's first channel obeys p. The copy can be ready earlier, and Knative

@@ -271,6 +271,21 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
+// giveBuffered forwards the records that arrived after the runner stopped receiving. Closing the subscription would have them
+// redelivered, and a redelivered record is not forwarded, so its steps would run twice.
+func (r *runner) giveBuffered() {
+	if g, ok := r.sub.(backend.Giver); !ok || r.eng.HeadStart == nil || r.sideLog || r.fetch.Err() == nil || g.Address() == "" {
+		return
+	}
+	for range cap(r.slots) {
+		rec, err := r.sub.Receive(r.fetch) // does not wait, as the context has ended
+		if err != nil {
+			return
+		}
+		r.give(rec)
+	}
+}
+
 // endHeadStart is called when a task ends. If the task began before its record was stored, it waits for the record, which the task must
 // ack. It returns the given Ending, or GivenBack (do not ack) if the record never arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {

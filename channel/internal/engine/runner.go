@@ -219,6 +219,7 @@ func (r *runner) close() {
 		r.order.opened(nil)
 	}
 	if r.sub != nil {
+		r.giveBuffered()
 		r.sub.Close()
 		r.sub = nil
 	}

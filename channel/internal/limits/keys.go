@@ -106,7 +106,7 @@ func (l *limit) key(hash uint64, caller string) *key {
 	if l.keys[hash] == nil {
 		k := &key{hash: hash, caller: unique.Make(caller), at: -1}
 		// This key's earlier calls may have gone through a shared overflow queue, so start from that queue's send time and pause.
-		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil {
+		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil && hash != lastKey {
 			k.sent, k.paused, k.inherited = shared.sent, shared.paused, shared.inherited
 		}
 		l.keys[hash] = k

@@ -48,6 +48,13 @@ func TestBinaryModeIsDecoded(t *testing.T) {
 			},
 		},
 		{
+			name: "a sender that does not encode",
+			header: []string{
+				"ce-specversion", "1.0", "ce-id", "Z\xfcrich", "ce-source", "/10%dark", "ce-type", "Zürich 5%fat", "ce-key", "Z\xfcrich%20",
+			},
+			want: Event{SpecVersion: "1.0", ID: "Zürich", Source: "/10%dark", Type: "Zürich 5%fat", Attributes: []Attribute{{"key", "Zürich%20"}}},
+		},
+		{
 			name:   "Content-Type wins over ce-datacontenttype",
 			header: []string{"ce-specversion", "1.0", "ce-id", "1", "ce-source", "/s", "ce-type", "t", "ce-datacontenttype", "a/b", "content-type", "c/d"},
 			want:   Event{SpecVersion: "1.0", ID: "1", Source: "/s", Type: "t", DataContentType: "c/d"},
@@ -144,8 +151,6 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 		{name: "too many attributes", header: many, want: ErrInvalid, text: "128"},
 		{name: "too many transport headers", header: wide, want: ErrInvalid, text: "128"},
 		{name: "time", header: []string{"ce-time", "yesterday"}, want: ErrInvalid, text: "RFC 3339"},
-		{name: "not UTF-8", header: []string{"ce-foo", "caf\xe9"}, want: ErrInvalid, text: "UTF-8"},
-		{name: "percent-encoded, not UTF-8", header: []string{"ce-foo", "caf%E9"}, want: ErrInvalid, text: "UTF-8"},
 		{name: "content type that splits a header", header: []string{"content-type", "a/b\r\nx: y"}, want: ErrInvalid, text: "datacontenttype"},
 		{name: "structured, no JSON", bare: true, header: []string{"content-type", StructuredContentType}, body: "{", want: ErrInvalid, text: "JSON"},
 		{name: "structured, empty", bare: true, header: []string{"content-type", StructuredContentType}, want: ErrInvalid, text: "JSON"},

@@ -2,6 +2,7 @@ package event
 
 import (
 	"strings"
+	"unicode/utf8"
 
 	"github.com/sidestep-dev/sidestep/channel/backend/percent"
 )
@@ -40,8 +41,22 @@ func escape(s string) string {
 }
 
 // unescape decodes a header value. It first removes the quoting that older senders use, and then percent-decodes once.
+//
+// If the result is not UTF-8, the sender does not encode its headers: a "%" is literal, and the text may be in Latin-1, as Java and Node
+// write it. The binding asks to reject such a value, but Knative's KafkaSource would then drop its record.
 func unescape(s string) string {
-	return percent.Decode(unquote(s))
+	s = unquote(s)
+	if decoded := percent.Decode(s); utf8.ValidString(decoded) {
+		return decoded
+	}
+	if utf8.ValidString(s) {
+		return s
+	}
+	latin1 := make([]rune, len(s))
+	for i := range len(s) {
+		latin1[i] = rune(s[i])
+	}
+	return string(latin1)
 }
 
 func unquote(s string) string {

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 // FuzzBinary decodes a binary-mode message with both this package and the CloudEvents SDK. If both accept it, they must agree.
@@ -62,9 +63,10 @@ func FuzzBinary(f *testing.F) {
 //   - HTTP binding 3.1.1: "the value of the datacontenttype attribute MUST be
 //     [...] the HTTP Content-Type header". The SDK takes ce-datacontenttype
 //     for an extension; we pass over it.
+//   - We read a value that is not UTF-8 as Latin-1. The SDK keeps its bytes.
 func binaryDeviation(kv []string) bool {
 	for i := 0; i < len(kv); i += 2 {
-		if kv[i] == "ce-datacontenttype" || strings.ContainsAny(kv[i+1], `%"`) {
+		if kv[i] == "ce-datacontenttype" || strings.ContainsAny(kv[i+1], `%"`) || !utf8.ValidString(kv[i+1]) {
 			return true
 		}
 	}

@@ -1,9 +1,11 @@
 package event
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"strings"
 )
 
 // Payload is data that is not in memory: an Event has either Data or a Payload. It does not change,
@@ -14,6 +16,19 @@ type Payload interface {
 	// Open streams the data. The reader returns io.EOF only if all data was intact. It must be closed, and
 	// is unusable once ctx has ended. Errors, also while reading: ErrPayloadGone, ErrPayloadUnavailable.
 	Open(ctx context.Context) (io.ReadCloser, error)
+}
+
+// PassingOn returns a copy of e, an answer without a body, with the Payload, content type and encoding of the event whose link it
+// returned. The answer may name another content type, except those that frameworks add to any response by default.
+func (e *Event) PassingOn(linked *Event) *Event {
+	c := e.withOwnRare()
+	c.Data, c.Payload, c.rare.encoding = nil, linked.Payload, cmp.Or(linked.ContentEncoding(), e.ContentEncoding())
+	media, _, _ := strings.Cut(e.DataContentType, ";")
+	switch strings.ToLower(strings.TrimSpace(media)) {
+	case "", "application/json", "application/octet-stream", "text/html", "text/plain":
+		c.DataContentType = linked.DataContentType
+	}
+	return c
 }
 
 // Held is implemented by a Payload that may also be cached in memory.

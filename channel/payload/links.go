@@ -99,16 +99,16 @@ func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*
 		return own, nil
 	}
 	if p, ok := to.Event.Payload.(*claimed); ok && (ref == to.Link || p.claim.Store == claim.Store && p.claim.Object == claim.Object) {
-		own.Payload = p
-		return own, nil
+		return own.PassingOn(to.Event), nil
 	}
+	linked := &event.Event{DataContentType: claim.ContentType}
 	if err == nil {
-		own.Payload, err = c.copied(ctx, claim, to.Owner)
+		linked.Payload, err = c.copied(ctx, claim, to.Owner)
 	}
 	if err != nil {
 		return nil, unusable(err)
 	}
-	return own, nil
+	return own.PassingOn(linked), nil
 }
 
 // Referred removes our download link from a shadow service's answer. If the answer has no data, the linked payload becomes its data. The
@@ -129,9 +129,9 @@ func (c *Claims) Referred(reply *event.Event, to Handed) *event.Event {
 	switch {
 	case reply.Size() > 0:
 	case ref == to.Link:
-		own.Payload = to.Event.Payload
+		return own.PassingOn(to.Event)
 	default:
-		own.Payload = &claimed{claims: c, claim: claim}
+		return own.PassingOn(&event.Event{DataContentType: claim.ContentType, Payload: &claimed{claims: c, claim: claim}})
 	}
 	return own
 }

@@ -222,6 +222,18 @@ func TestAStepThatWishesGetsAFileAndMayAnswerWithOne(t *testing.T) {
 	}
 }
 
+func TestAFileThatIsPassedOnKeepsItsType(t *testing.T) {
+	t.Parallel()
+	_, claims := withClaims(t)
+	p := newPod(t, claims, refStep(t, nil, func(r referred) (string, string) { return "file://" + r.path, "" }))
+	p.slip.Steps[0].Reference = true
+	got := p.post(large, noLimits, "content-type", "application/pdf")
+	got.want(t, wire.Completed, 0, 0, 1, large)
+	if got.event.DataContentType != "application/pdf" {
+		t.Errorf("the type is %q", got.event.DataContentType)
+	}
+}
+
 func TestAFileThatAStepAnsweredWithLeavesThePodByValue(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)

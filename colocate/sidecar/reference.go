@@ -59,7 +59,7 @@ func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*e
 	case reply.Size() > 0: // the step sent its own data and merely copied the dataref
 		return without(reply, reply.Payload, reply.Data), nil
 	case ref == link: // the step passed the payload on unchanged
-		return without(reply, sent.Payload, nil), nil
+		return reply.Without(dataref).PassingOn(sent), nil
 	}
 	if err := s.check(name); err != nil {
 		return nil, fmt.Errorf("%w: dataref %.128q: %w", egress.ErrReply, ref, err)

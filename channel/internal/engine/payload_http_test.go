@@ -516,6 +516,20 @@ func TestPayload_ByReferenceTheLinkYieldsThePayload(t *testing.T) {
 	}
 }
 
+func TestPayload_AReferenceThatIsPassedOnKeepsItsType(t *testing.T) {
+	t.Parallel()
+	w := newWire(t, func(c *channel.ClaimsConfig) { c.LinkBase = "http://links.test" })
+	untyped := w.server(func(rw http.ResponseWriter, r *http.Request) {
+		r.Header.Del("Content-Type")
+		echo(rw, r)
+	})
+	w.Apply(httpFlow(func(i int, s *channel.Subscription) { s.Subscriber.Reference = i == 0 }, untyped, w.server(w.taking(accepted)))...)
+	w.Publish("c0", w.Large("1", RandomBytes(1, 1<<20)))
+	if a := w.next("the second step"); len(a.data) != 1<<20 || a.header.Get("Content-Type") != "image/png" {
+		t.Errorf("got %d bytes of type %q", len(a.data), a.header.Get("Content-Type"))
+	}
+}
+
 // A step receives 256 MiB, and answers with a different 256 MiB for the next step. Only a few buffers may be in memory.
 func TestPayload_LargePayloadPassesInConstantMemory(t *testing.T) {
 	if RaceEnabled {

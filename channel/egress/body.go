@@ -103,7 +103,8 @@ func (c *Client) takeStructured(
 	}
 	doc := append(head, rest...)
 	if len(doc) > c.MaxReplyBytes {
-		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes, the most in structured mode", c.MaxReplyBytes)}, nil
+		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes, the most in structured mode: answer in binary mode "+
+			"(send.binary in a Python function) or, for a step without a sidecar, raise claim-check.maxStructuredBytes", c.MaxReplyBytes)}, nil
 	}
 	reply, err := event.FromFields(header, doc)
 	if err != nil || len(reply.Data) <= c.Payloads.Threshold() || r.ReplyMemory != nil && r.ReplyMemory.Take(int64(len(doc))) {

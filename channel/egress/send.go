@@ -89,8 +89,8 @@ type clock struct {
 
 func (c clock) deadline() time.Time { return c.began.Add(c.timeout) }
 
-// attempt sends r with our own HTTP client (sendLean) if possible, and otherwise with net/http (sendFull).
-func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format, t clock) Result {
+// post sends r with our own HTTP client (sendLean) if possible, and otherwise with net/http (sendFull).
+func (c *Client) post(ctx context.Context, e *endpoint, r *Request, f Format, t clock) Result {
 	if c.Token != nil && r.Target.Audience != "" && r.Target.Identity != "" {
 		with, err := c.identified(ctx, r)
 		if err != nil {

@@ -43,3 +43,20 @@ func TestAStepBehindAProxyReadsEarlyOnlyIfItAsks(t *testing.T) {
 		}
 	}
 }
+
+func TestAFunctionIsKnownByTheLabelOfItsService(t *testing.T) {
+	const address = "http://resize.n.svc.cluster.local"
+	s := &corev1.Service{}
+	s.Labels = map[string]string{"function.knative.dev/runtime": "python"}
+	cached, err := KeepServices(func(any) (any, error) { return &corev1.Service{}, nil })(s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, o := &Watcher{services: map[string]service{}}, new(Options)
+	w.setService("n/resize", cached)
+	w.askServices(o)
+	byRef, err := o.services.stepOf("n", &v1alpha1.Step{URL: address, Ref: &v1alpha1.ObjectRef{Name: "resize"}})
+	if byURI := o.stepAt(address); err != nil || !byRef.Function || !byURI.Function {
+		t.Errorf("by ref: %t, by uri: %t, error %v", byRef.Function, byURI.Function, err)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	toolscache "k8s.io/client-go/tools/cache"
 
@@ -48,8 +49,8 @@ type Limits struct {
 // service is the parsed annotations of one Service.
 type service = tables.Annotations
 
-// KeepServices returns a cache transform for Services. It keeps the same fields as the given transform, plus the annotations that
-// a Watcher reads.
+// KeepServices returns a cache transform for Services. It keeps the same fields as the given transform, plus the annotations and
+// labels that a Watcher reads.
 func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 	known := new(service).Fields()
 	return func(object any) (any, error) {
@@ -64,6 +65,11 @@ func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 			}
 		}
 		out, err := keep(object)
+		if kept, ok := out.(*corev1.Service); ok {
+			if key := tables.FunctionLabel(s.Labels); key != "" {
+				metav1.SetMetaDataLabel(&kept.ObjectMeta, key, s.Labels[key])
+			}
+		}
 		if kept, ok := out.(*corev1.Service); ok && len(said) > 0 {
 			for key, says := range kept.Annotations {
 				said[key] = says
@@ -83,6 +89,7 @@ func (w *Watcher) setService(key string, object any) (news bool) {
 		if now, err = readAnnotations(s.Annotations); err != nil {
 			w.Logger.Warn("an annotation cannot be used", "service", key, "error", err)
 		}
+		now.Function = tables.FunctionLabel(s.Labels) != ""
 		if s.Labels[sequence.RouteLabel] != "" {
 			now.OfKnativeService()
 		}
@@ -190,6 +197,7 @@ func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Ste
 	if strings.HasPrefix(object.Ref.APIVersion, "serving.knative.dev/") {
 		a.OfKnativeService()
 	}
+	a.Function = all.at(object.URL).Function // Knative copies a Knative Service's labels to the Service at its address
 	a.IDPerLink = a.AnswersWithin > 0 && object.Ref.Kind == "JobSink"
 	return all.withShadow(all.step(namespace, object.Ref.Name, a), object.URL), err
 }

@@ -37,6 +37,7 @@ type metadata struct {
 	at              value
 	namespace, name string
 	nameAt          value
+	labels          map[string]string
 	annotations     map[string]string
 	annotationAt    map[string]value
 	stored          bool // the object has a UID, so it was exported from a cluster
@@ -295,7 +296,7 @@ func metadataFields(m *metadata, rule nameRule) fields {
 				labelName().check(v, s)
 			}
 		},
-		"labels": func(v value) { v.stringMap() },
+		"labels": func(v value) { m.labels = v.stringMap() },
 		"uid":    func(value) { m.stored = true },
 		"annotations": func(v value) {
 			m.annotations = v.stringMap()

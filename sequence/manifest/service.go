@@ -40,6 +40,7 @@ func (d *document) decodeService(root value) {
 	if kind == "ExternalName" && external != "" {
 		out.address, out.external = checkedAddress(externalAt, "http://"+external), true
 	}
+	out.annotations.Function = tables.FunctionLabel(d.meta.labels) != ""
 	if d.annotations(&out); out.knative {
 		out.annotations.OfKnativeService()
 	}

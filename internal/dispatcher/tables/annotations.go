@@ -33,6 +33,9 @@ type Annotations struct {
 	// it is empty, that is allowed except through a proxy. The caller sets BehindProxy for a Knative Service or a step in a mesh.
 	ReadEarly   string
 	BehindProxy bool
+	// Function is set by the caller for a Knative Function, which reads early only if it asks to. The runtime for Python hands a body
+	// that broke off to the handler as if it were whole.
+	Function bool
 	// LimitKey gives a step its own limits when it shares a server with other steps. IDPerLink gives the event a new id for each callback
 	// URL; see egress.Target. Both are set by the caller, not by annotations.
 	LimitKey  string
@@ -46,6 +49,16 @@ type Annotations struct {
 	ShadowShare float64
 	// Wake is the URL path to GET in order to start a step that has scaled to zero. See egress.Target.Wake.
 	Wake string
+}
+
+// FunctionLabel returns the key of a label that marks a Service as a Knative Function, or "" if there is none.
+func FunctionLabel(labels map[string]string) string {
+	for _, key := range []string{"function.knative.dev/runtime", "function.knative.dev/name", "function.knative.dev", "boson.dev/function"} {
+		if labels[key] != "" {
+			return key
+		}
+	}
+	return ""
 }
 
 // Limited reports whether the step has a concurrency limit, a rate limit or per-key queues.
@@ -76,7 +89,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 	t.MaxInFlightPerPod, t.PerPodIgnored = a.PerPod, a.PerPodIgnored
 	t.Reference, t.HTTPLink, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.HTTPLink, a.IDPerLink, a.NoKey, a.Wake
 	switch {
-	case a.ReadEarly == "false":
+	case a.ReadEarly == "false", a.ReadEarly == "" && a.Function:
 		t.Early = egress.EarlyNever
 	case a.ReadEarly == "" && a.BehindProxy:
 		t.Early = egress.EarlyInPod
@@ -134,7 +147,7 @@ func wakePath(text string) (string, error) {
 		return "", nil
 	}
 	if u, err := url.ParseRequestURI(text); text != egress.NoWake && (err != nil || text[0] != '/' || u.EscapedPath() != text || len(text) > 256) {
-		return "", fmt.Errorf("want true or false in quotes, or a path without a query, such as /healthz, got %.80q", text)
+		return "", fmt.Errorf("want true or false in quotes, or a path without a query, such as /ready, got %.80q", text)
 	}
 	return text, nil
 }

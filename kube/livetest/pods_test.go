@@ -171,13 +171,7 @@ func checkKept(t *testing.T, w *world, c cache.Cache) {
 		}
 		return nil
 	})
-	var slices discoveryv1.EndpointSliceList
-	if err := c.List(t.Context(), &slices, client.InNamespace(w.namespace)); err != nil {
-		t.Fatal(err)
-	}
-	for _, s := range slices.Items {
-		if s.Name == "by-hand" {
-			t.Error("a slice is kept that somebody made")
-		}
-	}
+	await.For(t, "the slice to be known, as it makes dispatchers call its Service's URL", func() error {
+		return c.Get(t.Context(), types.NamespacedName{Namespace: w.namespace, Name: "by-hand"}, new(discoveryv1.EndpointSlice))
+	})
 }

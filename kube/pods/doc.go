@@ -14,8 +14,8 @@
 // ports. A pod is used if it has the sidecar and all objects agree on its address. When in doubt, the pod is skipped and its
 // steps are called through the Service, as they would be without Sidestep.
 //
-//   - The Service has a selector, is not an ExternalName, and is not annotated with sidestep.dev/colocate: "false". Only
-//     EndpointSlices that Kubernetes created for the selector count.
+//   - The Service has a selector, is not an ExternalName, and is not annotated with sidestep.dev/colocate: "false". Kubernetes
+//     created all its EndpointSlices for that selector, and it is not a global Service of Cilium.
 //   - The endpoint is ready, and refers to a Pod in the slice's namespace with a matching UID. No Service lists the Pod as
 //     terminating.
 //   - The Pod is running, ready and not terminating, does not use the host network, and has the endpoint's address.

@@ -24,6 +24,7 @@ func Find(o Objects, domain, self string) *Found {
 		services: make(map[string]*corev1.Service, len(o.Services)),
 		carriers: make(map[string]*carrier),
 		named:    make(map[string][]string),
+		foreign:  make(map[string]string),
 		ending:   make(map[types.UID]bool),
 		found:    &Found{Map: new(colocate.Map), references: make(map[string]bool)},
 	}
@@ -35,6 +36,7 @@ func Find(o Objects, domain, self string) *Found {
 	for _, p := range o.Pods {
 		f.pod(p)
 	}
+	o.Slices = f.dropForeign(o.Slices)
 	for _, s := range o.Slices {
 		f.slice(s)
 	}
@@ -51,6 +53,7 @@ type finder struct {
 	services  map[string]*corev1.Service
 	carriers  map[string]*carrier // usable pods with a sidecar
 	named     map[string][]string // host names, keyed by colocate.Service name
+	foreign   map[string]string   // the name of a foreign EndpointSlice, keyed by Service
 	ending    map[types.UID]bool  // pods with a terminating endpoint
 	revisions []colocate.Pod      // one entry per Knative Service, representing all its pods
 	refused   map[Refusal]bool
@@ -198,7 +201,7 @@ func (f *finder) slice(s *discoveryv1.EndpointSlice) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
 		c := f.carrier(s, e)
-		if c == nil || !f.selects(service, s) {
+		if c == nil || !f.selects(service) {
 			continue
 		}
 		if e.Zone != nil {
@@ -256,15 +259,15 @@ func has(p *corev1.Pod, address string) bool {
 	return slices.ContainsFunc(p.Status.PodIPs, func(i corev1.PodIP) bool { return want.Equal(net.ParseIP(i.IP)) })
 }
 
-// selects reports whether s may be used to find steps that share a pod. We trust only EndpointSlices that Kubernetes built from the
-// Service's selector, and a Service can opt out.
-func (f *finder) selects(service *corev1.Service, s *discoveryv1.EndpointSlice) bool {
-	switch {
+// selects reports whether a Service's steps may be called through their pods' sidecars. The Service must lead only to the pods that it
+// selects, and can opt out.
+func (f *finder) selects(service *corev1.Service) bool {
+	switch why := f.otherEndpoints(service); {
 	case service.Spec.Type == corev1.ServiceTypeExternalName || len(service.Spec.Selector) == 0:
 		f.refuse("service", service.Namespace, service.Name, "it selects no pods: its endpoints are somebody's word")
 		return false
-	case s.Labels[discoveryv1.LabelManagedBy] != sliceController:
-		f.refuse("service", service.Namespace, service.Name, "EndpointSlice %s was not made by Kubernetes for its selector", s.Name)
+	case why != "":
+		f.refuse("service", service.Namespace, service.Name, "%s", why)
 		return false
 	}
 	return f.wanted(service)

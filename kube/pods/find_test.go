@@ -64,7 +64,9 @@ func TestWhatIsInDoubtIsLeftOut(t *testing.T) {
 		"Service that says something else":   {func(t *objects) { t.resize.Annotations = map[string]string{ColocateAnnotation: "no"} }, caption, "want true or false"},
 		"Service that is unknown":            {func(t *objects) { t.resize.Name = "other" }, caption, ""},
 		"Service of UDP":                     {func(t *objects) { t.resize.Spec.Ports[0].Protocol = corev1.ProtocolUDP }, caption, ""},
-		"slice that somebody made":           {func(t *objects) { t.resizeSlice.Labels[discoveryv1.LabelManagedBy] = "me" }, caption, "was not made by Kubernetes"},
+		"slice that somebody made":           {func(t *objects) { t.resizeSlice.Labels[discoveryv1.LabelManagedBy] = "me" }, caption, ""},
+		"slice that somebody added":          {addedSlice, caption, "was not made by Kubernetes"},
+		"global Service":                     {func(t *objects) { t.resize.Annotations = map[string]string{ciliumGlobal: "true"} }, caption, "Cilium"},
 		"slice of host names":                {func(t *objects) { t.resizeSlice.AddressType = discoveryv1.AddressTypeFQDN }, caption, ""},
 		"slice of another namespace":         {func(t *objects) { t.resizeSlice.Namespace, t.resize.Namespace = "m", "m" }, caption, ""},
 		"slice without the Service's port":   {func(t *objects) { t.resizeSlice.Ports[0].Name = ptr("grpc") }, caption, ""},
@@ -122,6 +124,14 @@ func TestWhatIsInDoubtIsLeftOut(t *testing.T) {
 			}
 		})
 	}
+}
+
+// addedSlice gives the Service resize a further endpoint, as a controller for several clusters does.
+func addedSlice(t *objects) {
+	s := t.resizeSlice.DeepCopy()
+	s.Name, s.Labels[discoveryv1.LabelManagedBy] = "resize-added", "mirror.example"
+	s.Endpoints = []discoveryv1.Endpoint{{Addresses: []string{"192.0.2.1"}}}
+	t.more = append(t.more, s)
 }
 
 func secondAddress(t *objects) {

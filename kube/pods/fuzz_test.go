@@ -182,7 +182,7 @@ func checkPod(t *testing.T, o Objects, p *colocate.Pod) {
 
 func usable(o Objects, p *corev1.Pod) bool {
 	for _, s := range o.Slices {
-		if slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool {
+		if s.Labels[discoveryv1.LabelManagedBy] == sliceController && slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return e.TargetRef != nil && e.TargetRef.UID == p.UID && *e.Conditions.Terminating
 		}) {
 			return false // the pod is terminating
@@ -197,9 +197,13 @@ func usable(o Objects, p *corev1.Pod) bool {
 func listens(o Objects, s *discoveryv1.EndpointSlice, p *corev1.Pod, name string) uint16 {
 	namespace, rest, _ := strings.Cut(name, "/")
 	service, port, _ := strings.Cut(rest, ":")
-	if s.Namespace != namespace || p.Namespace != namespace || s.Labels[discoveryv1.LabelServiceName] != service ||
-		s.Labels[discoveryv1.LabelManagedBy] != sliceController {
+	if s.Namespace != namespace || p.Namespace != namespace || s.Labels[discoveryv1.LabelServiceName] != service {
 		return 0
+	}
+	for _, other := range o.Slices {
+		if other.Namespace == namespace && other.Labels[discoveryv1.LabelServiceName] == service && other.Labels[discoveryv1.LabelManagedBy] != sliceController {
+			return 0
+		}
 	}
 	if !slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool {
 		return e.TargetRef != nil && e.TargetRef.UID == p.UID && *e.Conditions.Ready && !*e.Conditions.Terminating &&

@@ -26,10 +26,7 @@ func ByObject() map[client.Object]cache.ByObject {
 			Label:     labels.NewSelector().Add(*ours),
 			Transform: keepService,
 		},
-		&discoveryv1.EndpointSlice{}: {
-			Label:     labels.SelectorFromSet(labels.Set{discoveryv1.LabelManagedBy: sliceController}),
-			Transform: keepSlice,
-		},
+		&discoveryv1.EndpointSlice{}: {Transform: keepSlice},
 		&corev1.Pod{}: {
 			Field:     fields.OneTermEqualSelector("status.phase", string(corev1.PodRunning)),
 			Transform: keepPod,
@@ -68,7 +65,8 @@ func keepService(object any) (any, error) {
 	if !ok {
 		return object, nil // tombstone of a deleted object
 	}
-	out := &corev1.Service{ObjectMeta: meta(&s.ObjectMeta, []string{ColocateAnnotation, directAnnotation, PayloadAnnotation, StepsAnnotation}, []string{routeLabel, revisionLabel})}
+	annotations := []string{ColocateAnnotation, directAnnotation, PayloadAnnotation, StepsAnnotation, ciliumGlobal, ciliumGlobalOld}
+	out := &corev1.Service{ObjectMeta: meta(&s.ObjectMeta, annotations, []string{routeLabel, revisionLabel})}
 	out.Spec.Type, out.Spec.ClusterIP = s.Spec.Type, s.Spec.ClusterIP
 	out.Spec.SessionAffinity, out.Spec.InternalTrafficPolicy = s.Spec.SessionAffinity, s.Spec.InternalTrafficPolicy
 	out.Spec.TrafficDistribution = s.Spec.TrafficDistribution
@@ -91,6 +89,9 @@ func keepSlice(object any) (any, error) {
 		ObjectMeta:  meta(&s.ObjectMeta, nil, []string{discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy}),
 		AddressType: s.AddressType,
 		Ports:       s.Ports,
+	}
+	if isForeign(s) {
+		return out, nil // only its existence matters
 	}
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]

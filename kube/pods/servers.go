@@ -25,7 +25,7 @@ func (f *finder) findServers(o Objects) {
 		pods[key(p.Namespace, p.Name)] = p
 	}
 	for _, s := range o.Slices {
-		if s.Labels[discoveryv1.LabelManagedBy] == sliceController && s.AddressType != discoveryv1.AddressTypeFQDN {
+		if s.AddressType != discoveryv1.AddressTypeFQDN {
 			name := key(s.Namespace, s.Labels[discoveryv1.LabelServiceName])
 			slicesOf[name] = append(slicesOf[name], s)
 		}
@@ -39,7 +39,7 @@ func (f *finder) findServers(o Objects) {
 			f.found.Servers = append(f.found.Servers, out)
 		}
 		byPort, doubt := f.podsOf(s, slicesOf[name], pods)
-		if why := cmp.Or(f.byURL(s, &o), doubt); why != "" {
+		if why := cmp.Or(f.byURL(s, &o), f.otherEndpoints(s), doubt); why != "" {
 			add("", servers.Service{ByURL: why})
 			continue
 		}

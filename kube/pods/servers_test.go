@@ -33,6 +33,9 @@ func TestFind_ListsAServicesPodsOrWhyNot(t *testing.T) {
 		"trafficDistribution": func(o *objects) { o.resize.Spec.TrafficDistribution = ptr("PreferClose") },
 		"hints":               func(o *objects) { o.resizeSlice.Endpoints[0].Hints = new(discoveryv1.EndpointHints) },
 		"mesh":                func(o *objects) { o.pod.Annotations = map[string]string{meshAnnotations[0]: "{}"} },
+		"resize-added":        addedSlice,
+		"Cilium":              func(o *objects) { o.resize.Annotations = map[string]string{ciliumGlobal: "true"} },
+		"global":              func(o *objects) { o.resize.Annotations = map[string]string{ciliumGlobalOld: "True"} },
 		"its host":            func(o *objects) { o.pod.Spec.HostNetwork = true },
 	} {
 		o := newObjects()

@@ -62,10 +62,22 @@ func (c *Channel) CarriesData() bool {
 	return false
 }
 
+// Carried lists the attributes that an answer inherits from its step's input, separated by commas. An Ordered channel adds the key to
+// Carry, or the order would end at the first step that does not copy the key.
+func (c *Channel) Carried() string {
+	switch {
+	case !c.Ordered:
+		return c.Carry
+	case c.Carry == "":
+		return "partitionkey"
+	}
+	return c.Carry + ",partitionkey"
+}
+
 // CarriedInPods lists the attributes that a sidecar must copy from each step's input to its answer, separated by commas.
 func (c *Channel) CarriedInPods() string {
 	if c.CarriesData() {
-		return c.Carry + "," + OriginAttribute
+		return c.Carried() + "," + OriginAttribute
 	}
-	return c.Carry
+	return c.Carried()
 }

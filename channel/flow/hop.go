@@ -262,6 +262,8 @@ type End struct {
 	Risk time.Duration
 	// Again is the number of steps that may have run twice because of an earlier crash.
 	Again int
+	// KeyMissing means that an Ordered channel got the event without a key. It is set once for each event and subscription.
+	KeyMissing bool
 }
 
 // ErrStopped is the cancellation cause for work that is in flight when a dispatcher stops. Unacked records are redelivered.

@@ -13,13 +13,14 @@ import (
 // Kind identifies a trap in logs, and is used as the reason of a Kubernetes condition.
 type Kind string
 
-// Traps in flows. BodyDiscarded is detected from a step's response, and the others from the configuration.
+// Traps in flows. BodyDiscarded is detected from a step's response, KeyMissing from an event, and the others from the configuration.
 const (
 	NoRetries     Kind = "NoRetries"
 	BodyDiscarded Kind = "BodyDiscarded"
 	StepsNeverRun Kind = "StepsNeverRun"
 	ChoiceLost    Kind = "ChoiceLost"
 	PerPodIgnored Kind = "PerPodIgnored"
+	KeyMissing    Kind = "KeyMissing"
 	// AnnotationUnreadable is reported only on a cluster. In standalone mode, an invalid annotation is an error instead.
 	AnnotationUnreadable Kind = "AnnotationUnreadable"
 )
@@ -67,6 +68,9 @@ func Text(s *flow.Step, k Kind) string {
 		return NoRetriesText(s.StepName())
 	case PerPodIgnored:
 		return PerPodIgnoredText
+	case KeyMissing:
+		return fmt.Sprintf("%s is ordered by key, and has got an event without the attribute partitionkey; such events arrive in any order: "+
+			"have the sender set the header ce-partitionkey, to the same value for all events that must stay in order", s.StepName())
 	case StepsNeverRun:
 		return StepsNeverRunText(s.Successor().StepName(), s.ReplyChannel.Answers())
 	case ChoiceLost:

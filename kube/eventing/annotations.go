@@ -74,7 +74,9 @@ func ordering(t *eventingv1.Trigger) (v1alpha1.Ordering, error) {
 	default:
 		return "", fmt.Errorf("annotation %s: want Unordered or PerKey, got %q", orderingAnnotation, o)
 	}
-	if t.Annotations[kafkaOrderingAnnotation] == "ordered" {
+	// Knative ignores the letter case. Earlier releases did not, so a Trigger with a join may be running with "Ordered". It must stay
+	// unordered, because an ordered join is refused.
+	if order := t.Annotations[kafkaOrderingAnnotation]; order == "ordered" || strings.EqualFold(order, "ordered") && t.Annotations[join.TypesAnnotation] == "" {
 		return v1alpha1.PerKey, nil
 	}
 	return v1alpha1.Unordered, nil

@@ -407,3 +407,24 @@ func TestABrokerAndAWorkflowSayThatTheirRunsMayNotBeOnce(t *testing.T) {
 		t.Errorf("the workflow's status is %+v", w.Status)
 	}
 }
+
+func TestOtherBrokersAnnotationsForOrderAreObeyedOrWarnedOf(t *testing.T) {
+	for _, tt := range []struct {
+		name, value string
+		want        v1alpha1.Ordering
+		warns       bool
+	}{
+		{"kafka.eventing.knative.dev/delivery.order", "Ordered", v1alpha1.PerKey, false},
+		{"kafka.eventing.knative.dev/delivery.order", "UNORDERED", v1alpha1.Unordered, false},
+		{"kafka.eventing.knative.dev/delivery.order", "sorted", v1alpha1.Unordered, true},
+		{"rabbitmq.eventing.knative.dev/parallelism", "1", v1alpha1.Unordered, true},
+	} {
+		w := wanting("b")
+		w.Annotations = map[string]string{tt.name: tt.value}
+		c := ready(t, broker(Class), w)
+		warned := len(c.events.Events) > 0 && strings.Contains(<-c.events.Events, "OrderIgnored")
+		if got := c.channel("t-kn-trigger").Spec.Ordering; got != tt.want || warned != tt.warns {
+			t.Errorf("%+v: the ordering is %s, warned %t", tt, got, warned)
+		}
+	}
+}

@@ -20,6 +20,7 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -127,6 +128,9 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 	}
 	if want.Spec.Trigger.BackoffMax, err = w.backoffMax(ctx, b); err != nil {
 		return err
+	}
+	if _, warning := trap.OrderIgnored(w.Annotations); warning != "" && want.Spec.Ordering != v1alpha1.PerKey {
+		w.Events.Eventf(w.Trigger, b, corev1.EventTypeWarning, "OrderIgnored", "Reconcile", "%s", warning)
 	}
 	w.doubts(watch.FilterDoubts(want.Spec.Trigger))
 	c, err := w.ensure(ctx, w.Trigger, want)

@@ -164,3 +164,19 @@ func TestATemplateIsCalledATemplate(t *testing.T) {
 		}
 	}
 }
+
+func TestAnIgnoredAnnotationForOrderIsWarnedOf(t *testing.T) {
+	t.Parallel()
+	for rest, want := range map[string]bool{`"1"`: true, `"10"`: false, `"1", sidestep.dev/ordering: PerKey`: false} {
+		set, err := loadFolder(t, manifest.Loader{}, map[string]string{
+			"t.yaml": `{apiVersion: eventing.knative.dev/v1, kind: Trigger, spec: {subscriber: {uri: "http://a"}},
+  metadata: {name: t, annotations: {rabbitmq.eventing.knative.dev/parallelism: ` + rest + `}}}`,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(set.Notices.Error(), "events arrive in any order") != want {
+			t.Errorf("parallelism: %s: %v", rest, set.Notices)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -160,7 +161,11 @@ func (d *document) ordering() string {
 		case "unordered":
 		default:
 			at.oneOf("ordered", "unordered")
+			return ""
 		}
+	}
+	if name, warning := trap.OrderIgnored(d.meta.annotations); name != "" {
+		d.meta.annotationAt[name].slip(warning)
 	}
 	return ""
 }

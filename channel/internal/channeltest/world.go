@@ -35,6 +35,7 @@ type World struct {
 	Waits  []time.Duration  // the retry delays reported to the Observer
 	// UnwantedEvents counts the events that matched no Trigger of their Broker.
 	UnwantedEvents int
+	KeysMissing    int // counts the events that an ordered channel got without a key
 }
 
 type call struct {
@@ -118,6 +119,9 @@ func (w *World) End(e *channel.End) {
 	w.Mu.Lock()
 	defer w.Mu.Unlock()
 	w.ends = append(w.ends, e.Ending)
+	if e.KeyMissing {
+		w.KeysMissing++
+	}
 	if e.Cause != "" {
 		w.Failed = append(w.Failed, fmt.Sprintf("%s/%s: %s", e.Subscription.Namespace, e.Subscription.Name, e.Cause))
 	}

@@ -473,10 +473,10 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit returns a step's reply with what it inherits from the step's input event: the Context, and the attributes in Channel.Carry.
+// Inherit returns a step's reply with what it inherits from the step's input event: the Context, and the attributes in Channel.Carried.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
-	if s.Channel.Carry != "" {
-		reply = reply.Inherit(got, s.Channel.Carry)
+	if names := s.Channel.Carried(); names != "" {
+		reply = reply.Inherit(got, names)
 	}
 	return flow.PassContext(s, got, reply)
 }

@@ -243,8 +243,8 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	at := &t.at
 	t.noteVersion(s)
-	if s.Channel.Carry != "" {
-		answer = answer.Inherit(at.Event, s.Channel.Carry)
+	if names := s.Channel.Carried(); names != "" {
+		answer = answer.Inherit(at.Event, names)
 	}
 	if t.chain.Replay != "" {
 		answer = answer.With(event.Attribute{Name: letters.ReplayAttribute, Value: t.chain.Replay})

@@ -205,6 +205,7 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 	if t.chain.mayRepeat || t.in.rec.Redelivered {
 		end.Again = end.Steps
 	}
+	end.KeyMissing = t.in.lacksKey() && ending != flow.GivenBack
 	switch ending {
 	case flow.DeadLettered, flow.Kept, flow.Dropped:
 		// Attribute the failure to the step of the task's last call or write.
@@ -235,6 +236,7 @@ func (t *task) work() flow.Ending {
 		defer t.r.eng.Callers.Working(caller)()
 	}
 	t.begin()
+	t.warnOfMissingKey()
 	if t.r.keyTasks != nil && t.in.rec.Key != "" {
 		if ending, ended := t.enterKeyQueue(); ended {
 			return ending

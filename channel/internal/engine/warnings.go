@@ -151,3 +151,18 @@ func (w *Warner) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e 
 		w.warnOfTrap(s, k, text, e)
 	}
 }
+
+// lacksKey reports whether the record is new to an ordered subscription, and has no key to be ordered by.
+func (in *input) lacksKey() bool {
+	return in.r.keyTasks != nil && in.rec.Key == "" && !in.r.sideLog && in.job == nil
+}
+
+// warnOfMissingKey warns only at a flow's entrance, because every later step would repeat the warning.
+func (t *task) warnOfMissingKey() {
+	if !t.in.lacksKey() {
+		return
+	}
+	if s := t.r.eng.Tables.Current().Step(t.r.uid); s != nil && s.Channel.Entrance() {
+		t.r.eng.logTrap(s, trap.KeyMissing, t.in.head)
+	}
+}

@@ -36,6 +36,7 @@ type Metrics struct {
 	repeated    prometheus.Counter
 	risk        prometheus.Histogram
 	unwanted    *prometheus.CounterVec
+	keyless     *prometheus.CounterVec
 	joined      *prometheus.CounterVec
 	tasks       *taskMeters
 	types       types
@@ -120,13 +121,17 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Help:    "Time from the beginning of a chain to its next durable point: what a crash repeats.",
 			Buckets: buckets,
 		}),
+		keyless: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "sidestep_events_without_key_total",
+			Help: "Events that a subscription of a PerKey channel got without a partitionkey: they are delivered in any order.",
+		}, []string{"namespace", "channel"}),
 		unwanted: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "sidestep_unwanted_events_total",
 			Help: "Events for a Broker that no Trigger wants: they are accepted, and stored nowhere.",
 		}, []string{"namespace", "channel"}),
 	}
 	r.MustRegister(m.ingress, m.ingressSize, m.ingressTook, m.dispatch, m.attempts, m.endings, m.failed, m.letters, m.retries, m.steps, m.settle,
-		m.spills, m.repeated, m.risk, m.unwanted, m.joined)
+		m.spills, m.repeated, m.risk, m.unwanted, m.keyless, m.joined)
 	return m
 }
 
@@ -257,6 +262,10 @@ func (m *Metrics) End(e *channel.End) {
 	if e.Ending == channel.SetAside || failureIndex(e.Ending) >= 0 {
 		namespace, name, _ := strings.Cut(e.Log, "/")
 		m.failed.WithLabelValues(namespace, name, e.Ending.String()).Inc()
+	}
+	if e.KeyMissing {
+		namespace, name, _ := strings.Cut(e.Log, "/")
+		m.keyless.WithLabelValues(namespace, name).Inc()
 	}
 	if e.Cause != "" && e.Subscription != nil {
 		m.letters.WithLabelValues(e.Channel.Namespace, e.Channel.Name, e.Subscription.Name, string(e.Cause), e.Ending.String()).Inc()

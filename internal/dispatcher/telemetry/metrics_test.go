@@ -91,13 +91,14 @@ func TestNamesAndLabelsOfAllMetrics(t *testing.T) {
 	stored.Result = &egress.Result{Err: errors.New("store down")} // a failure must not count in sidestep_spills_total
 	m.Hop(stored)
 	m.End(&channel.End{Ending: channel.Replied, Steps: 3, Took: time.Second, Risk: time.Millisecond, Again: 2})
-	m.End(&channel.End{Ending: channel.SetAside, Log: "ns/ch"})
+	m.End(&channel.End{Ending: channel.SetAside, Log: "ns/ch", KeyMissing: true})
 	m.End(&channel.End{Ending: channel.Kept, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
 	m.End(&channel.End{Ending: channel.Redriven, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
 	m.End(&channel.End{Ending: channel.Discarded, Log: "ns/ch", Cause: channel.Late}) // no Subscription, as if it was deleted
 	wantSeries(t, gather(t, r), map[string]float64{
 		`sidestep_ingress_events_total{channel="ch",code="202",namespace="ns"}`: 2,
 		`sidestep_ingress_events_total{channel="",code="404",namespace=""}`:     1,
+		`sidestep_events_without_key_total{channel="ch",namespace="ns"}`:        1,
 		`sidestep_ingress_event_bytes{}`:                                        2,
 		`sidestep_ingress_duration_seconds{}`:                                   2,
 		`kn_eventing_dispatch_duration_seconds{channel="ch",cloudevents_type="t1",http_response_status_code="200",kn_channel_name="ch",kn_channel_namespace="ns",leg="step",` +

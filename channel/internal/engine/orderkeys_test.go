@@ -1,0 +1,59 @@
+package engine_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
+)
+
+func TestOrder_AnAnswerInheritsTheKeyUnlessItHasItsOwn(t *testing.T) {
+	for want, ordered := range map[string]bool{"a,a,b,b": true, "a,,b,": false} {
+		Bubble(t, want, func(t *testing.T) {
+			w := NewWorld(t)
+			defer w.Stop()
+			table := AsSequence("seq", Sequence(3, channel.Always, nil))
+			for _, c := range table {
+				c.Ordered = ordered
+			}
+			table[2].Subscriptions[0].Reply = ToURL("end")
+			fresh := func(*egress.Request) egress.Result { return egress.Result{Status: 200, Reply: NewEvent("new")} }
+			w.Step("http://s0", fresh)
+			w.Step("http://s1", func(*egress.Request) egress.Result { return egress.Result{Status: 200, Reply: Keyed("new", "b")} })
+			w.Step("http://s2", fresh)
+			w.Step("http://end", Accept)
+			w.Apply(table...)
+			w.Publish("c0", Keyed("1", "a"))
+			time.Sleep(time.Minute)
+			var keys []string
+			for _, step := range []string{"s0", "s1", "s2", "end"} {
+				keys = append(keys, w.Called("http://" + step)[0].Event.Get("partitionkey"))
+			}
+			if got := strings.Join(keys, ","); got != want {
+				t.Errorf("the keys were %s", got)
+			}
+		})
+	}
+}
+
+func TestOrder_EventsWithoutAKeyAreCountedAndWarnedOfOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log testlog.Buffer
+		o := newOrdered(t, func(c *channel.Config) { c.Logger = log.Logger() })
+		defer o.Stop()
+		o.Step("http://s0", Status(503, ""))
+		o.Publish("c0", NewEvent("1"))
+		o.Publish("c0", NewEvent("2"))
+		time.Sleep(10 * time.Minute)
+		o.Mu.Lock()
+		defer o.Mu.Unlock()
+		if warned := strings.Count(log.String(), "trap=KeyMissing"); warned != 1 || o.KeysMissing != 2 {
+			t.Errorf("%d warnings, and %d events counted; want 1 and 2", warned, o.KeysMissing)
+		}
+	})
+}

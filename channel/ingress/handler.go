@@ -258,7 +258,7 @@ func (x *exchange) accept() error {
 	if x.channel.Webhook != nil {
 		return x.acceptWebhook(allows)
 	}
-	if err := x.Dispatcher.Room(x.channel); err != nil {
+	if err := x.Dispatcher.Room(x.channel); err != nil && !x.isExemptFrom(err) {
 		return err
 	}
 	wish, err := x.wishForAnswer()

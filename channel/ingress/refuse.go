@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
@@ -111,7 +112,7 @@ func classify(err error, limit int) refusal {
 	case errors.As(err, &payloads):
 		return quotaSpent("the large payloads of namespace "+payloads.Namespace+" have used up its quota", "; events below the threshold are accepted unless they lead to large data")
 	case errors.As(err, &backlog):
-		return quotaSpent(fmt.Sprintf("the channel has %d events to deliver, and may have %d", backlog.Events, backlog.Limit), "")
+		return quotaSpent(fmt.Sprintf("the channel %s has %d events to deliver, and may have %d", backlog.Channel, backlog.Events, backlog.Limit), "")
 	case errors.Is(err, backend.ErrFull):
 		return refusal{
 			status:     http.StatusServiceUnavailable,
@@ -132,4 +133,11 @@ func classify(err error, limit int) refusal {
 		text:       "the backend did not confirm the event; send it again",
 		retryAfter: retryAfter,
 	}
+}
+
+// isExemptFrom reports whether err is a backlog limit, and the event is already inside the flow. A step's answer comes over HTTP if an
+// EventPolicy must check it, and a refusal would use up its attempts. withContext verifies the header later.
+func (x *exchange) isExemptFrom(err error) bool {
+	var backlog *channel.BacklogError
+	return errors.As(err, &backlog) && !x.channel.Entrance() && x.request.Field(flow.ContextHeader) != ""
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// BacklogLimits enforces Channel.MaxBacklog. When a channel's slowest subscription reaches that backlog, the channel refuses
-// external events. Events already inside a flow are still stored, since backlogs could not drain otherwise.
+// BacklogLimits enforces Channel.MaxBacklog. When a channel's slowest subscription reaches that backlog, the channel and its flow's
+// entrance refuse external events. Events already inside a flow are still stored, since backlogs could not drain otherwise.
 type BacklogLimits struct {
 	Backend backend.Admin
 	Tables  *flow.Tables
@@ -54,7 +54,33 @@ func withLimit(t *flow.Table) (all []*flow.Channel) {
 	return all
 }
 
-// Room returns an error if the channel is over its backlog limit.
+// flowID identifies a Sequence or Parallel.
+type flowID struct{ namespace, name string }
+
+// flowOf returns the Sequence or Parallel that c is a current part of.
+func flowOf(c *flow.Channel) (flowID, bool) {
+	for _, s := range c.Subscriptions {
+		if s.Part.Flow != "" {
+			return flowID{c.Namespace, s.Part.Flow}, !c.Draining && !c.Closed
+		}
+	}
+	return flowID{}, false
+}
+
+// withLaterChannels returns c and, if c is a flow's entrance, the flow's other channels that have a limit.
+func withLaterChannels(t *flow.Table, c *flow.Channel) []*flow.Channel {
+	all := []*flow.Channel{c}
+	if id, ok := flowOf(c); ok && c.Entrance() {
+		for _, later := range withLimit(t) {
+			if of, ok := flowOf(later); ok && of == id && !later.Entrance() {
+				all = append(all, later)
+			}
+		}
+	}
+	return all
+}
+
+// Room returns an error if the channel is over its backlog limit, or is the entrance of a flow that has such a channel.
 func (l *BacklogLimits) Room(c *flow.Channel) error {
 	if over := l.over.Load(); over != nil {
 		if e := (*over)[c.LogName()]; e != nil {
@@ -69,13 +95,15 @@ func (l *BacklogLimits) Room(c *flow.Channel) error {
 func (l *BacklogLimits) Reserve(ctx context.Context, c *flow.Channel, n int64) (release func(), _ error) {
 	reserved := l.addBatch(c.LogName(), n)
 	release = func() { l.addBatch(c.LogName(), -n) }
-	events, err := largestBacklog(ctx, l.Backend, c)
-	if err == nil && events+reserved > c.MaxBacklog {
-		err = &BacklogError{Channel: c.LogName(), Events: events + reserved - n, Limit: c.MaxBacklog}
-	}
-	if err != nil {
-		release()
-		return nil, err
+	for _, c := range withLaterChannels(l.Tables.Current().Table(), c) {
+		events, err := largestBacklog(ctx, l.Backend, c)
+		if err == nil && events+reserved > c.MaxBacklog {
+			err = &BacklogError{Channel: c.LogName(), Events: events + reserved - n, Limit: c.MaxBacklog}
+		}
+		if err != nil {
+			release()
+			return nil, err
+		}
 	}
 	return release, nil
 }
@@ -135,12 +163,28 @@ func (l *BacklogLimits) check(ctx context.Context) (limited bool, failed error) 
 			over[c.LogName()] = &BacklogError{Channel: c.LogName(), Events: events, Limit: c.MaxBacklog}
 		}
 	}
+	closeEntrances(channels, over)
 	if len(over) == 0 {
 		l.over.Store(nil)
 	} else {
 		l.over.Store(&over)
 	}
 	return len(channels) > 0, failed
+}
+
+// closeEntrances adds to over the entrance of each flow that has a channel in over.
+func closeEntrances(channels []*flow.Channel, over map[string]*BacklogError) {
+	full := make(map[flowID]*BacklogError)
+	for _, c := range channels {
+		if id, ok := flowOf(c); ok && over[c.LogName()] != nil {
+			full[id] = over[c.LogName()]
+		}
+	}
+	for _, c := range channels {
+		if id, ok := flowOf(c); ok && full[id] != nil && c.Entrance() {
+			over[c.LogName()] = full[id]
+		}
+	}
 }
 
 // largestBacklog returns the backlog of a channel's slowest subscription, including events that wait in side logs.

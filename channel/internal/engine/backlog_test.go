@@ -203,3 +203,39 @@ func TestBacklog_QueriesOnlyTheLogsOwnBackend(t *testing.T) {
 		t.Errorf("what is on the other broker: %v", err)
 	}
 }
+
+func TestBacklog_AnEntranceRefusesWhileALaterStepIsAtItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		table := AsSequence("seq", Sequence(3, channel.Always, func(i int, s *channel.Subscription) {
+			s.Policy = egress.Policy{Retry: 1000, Delay: 10 * time.Second, Backoff: egress.Linear}
+			w.Step(s.Subscriber.URL, PassOn(i))
+		}))
+		for _, c := range table {
+			c.MaxBacklog = 5
+		}
+		w.Step("http://s2", Status(503, ""))
+		w.Apply(table...)
+		post := func() {
+			for i := range 4 {
+				w.Publish("c0", NewEvent(fmt.Sprint(i)))
+			}
+			time.Sleep(2500 * time.Millisecond)
+		}
+		post()
+		if _, err := w.Dispatcher.ReserveBacklog(t.Context(), table[0], 2); !errors.Is(err, backend.ErrFull) {
+			t.Errorf("a batch that does not fit the last step: %v", err)
+		}
+		post()
+		var full *channel.BacklogError
+		if err := w.Dispatcher.Room(table[0]); !errors.As(err, &full) || full.Channel != "ns/c2" || full.Events != 8 {
+			t.Errorf("the entrance, with 8 events at the last step: %v", err)
+		}
+		w.Step("http://s2", Accept)
+		time.Sleep(time.Minute)
+		if err := w.Dispatcher.Room(table[0]); err != nil {
+			t.Errorf("after all was delivered: %v", err)
+		}
+	})
+}

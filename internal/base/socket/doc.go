@@ -1,5 +1,5 @@
 // Package socket provides helpers for TCP connections: cheap reads, writes and deadlines, reading responses that arrive before
-// the request is complete, and waiting out a shortage of file descriptors.
+// the request is complete, noticing a lost machine, and waiting out a shortage of file descriptors.
 //
 // The type TCP uses raw system calls, which bypass Go's scheduler. If an ordinary call takes over 20 µs, as a write to a local
 // peer does, the scheduler assumes that it blocks, hands the processor to another thread and keeps polling every 20 µs. That work

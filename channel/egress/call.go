@@ -15,7 +15,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -88,6 +87,7 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		queue = call.Queue
 	}
 	w := c.routeTo(e, 0)
+	w.id = call.IdempotencyKey
 	s, err := e.acquire(queue, &call.Request, w, call.URL.Path, 0)
 	if leave(); err != nil {
 		return nil, Result{Err: err, Busy: true, Waited: s.waited}
@@ -329,8 +329,13 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	defer cancel(nil)
 	timeout := time.AfterFunc(time.Until(t.deadline()), func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
-	var sent atomic.Int64 // counts sends, because net/http may resend a request that has an Idempotency-Key
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Add(1) }})
+	var p progress
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn:           func(string) { p.asked.Store(true) },
+		TLSHandshakeStart: func() { p.handshake.Store(true) },
+		GotConn:           func(httptrace.GotConnInfo) { p.connected.Store(true) },
+		WroteHeaders:      func() { p.sent.Add(1) },
+	})
 	req, err := http.NewRequestWithContext(ctx, x.Method, x.URL.String(), bytes.NewReader(x.Body))
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrTarget, errors.Unwrap(err))
@@ -346,6 +351,8 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	switch op := (*net.OpError)(nil); {
 	case errors.As(err, &op) && op.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrDial, err)
+	case err != nil && p.neverConnected():
+		return p.dialError(err)
 	// The connection broke. Checking op.Net excludes TLS alerts, which are also OpErrors.
 	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed):
 		return unanswered(err)
@@ -354,7 +361,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	}
 	resp.Body = answerBody{resp.Body}
 	defer resp.Body.Close()
-	x.status, x.resent = resp.StatusCode, sent.Load() > 1
+	x.status, x.resent = resp.StatusCode, p.sent.Load() > 1
 	for _, field := range fullHeader(resp.Header) {
 		x.Response.addField(field.Name, field.Value)
 	}

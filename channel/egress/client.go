@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // Request is one event for one target.
@@ -151,6 +152,8 @@ var (
 	ErrPayload = errors.New("payload")
 	// ErrDial: connecting failed, so nothing was sent.
 	ErrDial = errors.New("cannot connect")
+	// ErrHandshake comes with ErrDial if the server accepted the connection, but TLS could not be set up.
+	ErrHandshake = errors.New("TLS handshake")
 	// ErrHungUp: the server closed the connection before it began to respond. It may have received the event.
 	ErrHungUp = errors.New("connection closed before an answer")
 	// ErrClosed: the Client was closed.
@@ -211,7 +214,7 @@ func (c Config) withDefaults() Config {
 		c.IdleTimeout = 90 * time.Second
 	}
 	if c.Dial == nil {
-		c.Dial = (&net.Dialer{Timeout: c.DialTimeout, ControlContext: c.mayDial}).DialContext
+		c.Dial = (&net.Dialer{Timeout: c.DialTimeout, KeepAliveConfig: socket.KeepAlive(), ControlContext: c.mayDial}).DialContext
 	}
 	if c.Proxy == nil {
 		c.Proxy = http.ProxyFromEnvironment
@@ -294,6 +297,9 @@ func (c *Client) Forget() {
 	defer c.mu.Unlock()
 	for _, t := range c.transports {
 		t.closeIdle()
+	}
+	for _, p := range c.pools {
+		p.renewal.closeIdle()
 	}
 	c.transports = make(map[string]*standard)
 	clear(c.endpoints)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -40,6 +41,7 @@ type sendFunc func(at *endpoint, headers []event.Attribute) Result
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
 	var cutOff error // the error from a server that may have seen the request before it went away
 	defer func() { res.Resent = res.Resent || cutOff != nil }()
+	var handshake *Result // of the last pod whose TLS handshake failed; waiting will not mend that, so the error must name it
 	for range maxLost {
 		s := c.choose(e, r, w, held)
 		if s == nil {
@@ -51,13 +53,21 @@ func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, he
 		}
 		if errors.Is(there.Err, errStale) {
 			cutOff = there.Err
+		} else if errors.Is(there.Err, ErrHandshake) {
+			handshake = new(there)
 		}
 	}
 	if w.limit > 0 {
-		return Result{Err: cmp.Or(cutOff, sendFailed(r.Target, ErrNoPod).Err)}
+		noPod := ErrNoPod
+		if handshake != nil {
+			noPod = fmt.Errorf("%w: %w", ErrNoPod, errors.Unwrap(handshake.Err))
+		}
+		return Result{Err: cmp.Or(cutOff, sendFailed(r.Target, noPod).Err)}
 	}
 	if res = send(e, nil); cutOff != nil && errors.Is(res.Err, ErrDial) {
 		res.Err = cutOff // report the earlier error, because ErrDial would claim that nothing was sent
+	} else if handshake != nil && errors.Is(res.Err, ErrDial) {
+		return *handshake
 	}
 	return res
 }
@@ -68,7 +78,7 @@ func (c *Client) choose(e *endpoint, r *Request, w route, held *slot) (s Server)
 	case held.pod != nil:
 		s, held.pod = held.pod, nil
 	case w.replicas != nil:
-		s = w.replicas.Take(w.key, w.limit)
+		s = w.take()
 	case w.direct:
 		if s = c.Direct(e.host, r.Event); s != nil && r.Event.Payload != nil && c.proxied(s.Address()) {
 			s.Done(false)
@@ -88,9 +98,7 @@ func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, 
 	*at = *e
 	if pod, ok := s.(Replica); ok {
 		defer func() { res.Pod = *pod.Name(); held.outlier = pod.End(h) }()
-		if at.host = cmp.Or(pod.Host(), e.host); pod.Host() != "" && e.tlsName != "" {
-			at.tlsName = (&url.URL{Host: at.host}).Hostname()
-		}
+		at.setHost(pod.Host())
 		if r.Pod != nil {
 			r.Pod.Store(pod.Name())
 			defer r.Pod.Store(nil)
@@ -110,8 +118,26 @@ func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, 
 	return res, r.healthOf(&res)
 }
 
+// setHost applies Replica.Host to a copy of an endpoint.
+func (e *endpoint) setHost(host string) {
+	if e.host = cmp.Or(host, e.host); host != "" && e.tlsName != "" {
+		e.tlsName = (&url.URL{Host: host}).Hostname()
+	}
+}
+
+// mayBeThePod reports whether a 4xx can come from a pod that lacks its model, route or credentials, and not only from a bad event.
+func mayBeThePod(status int) bool {
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusRequestTimeout:
+		return true
+	}
+	return false
+}
+
 func (r *Request) healthOf(res *Result) Health {
 	switch o := r.outcomeOf(res); {
+	case mayBeThePod(res.Status) && r.Event != nil && r.Quiet <= 0: // for a Call, a 404 is an ordinary answer
+		return Failing
 	case o == answered, o == keyPaused:
 		return Healthy
 	case o == crowded:
@@ -120,6 +146,8 @@ func (r *Request) healthOf(res *Result) Health {
 		return Unreachable
 	case o == hungUp:
 		return HungUp
+	case o == late:
+		return TimedOut
 	case errors.Is(res.Err, ErrPayload), errors.Is(res.Err, ErrAnswerTooLarge), errors.Is(res.Err, ErrForbidden):
 		return HealthUnknown
 	}

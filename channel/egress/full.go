@@ -46,7 +46,7 @@ func (c *Client) transportsFor(caCerts string) (*standard, error) {
 	}
 	once := kept.Clone()
 	once.DisableKeepAlives, once.DialContext = true, c.dialOnce
-	t := &standard{kept: kept, once: once, made: time.Now()}
+	t := &standard{kept: kept, once: once}
 	c.transports[caCerts] = t
 	return t, nil
 }
@@ -106,13 +106,12 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		password, _ := u.Password()
 		req.SetBasicAuth(u.Username(), password)
 	}
-	var kept atomic.Bool
-	var sendings atomic.Int64
+	var p progress
 	sent := newUpload()
-	req = req.WithContext(whileUnanswered(ctx, &kept, &sendings, sent, limit, end))
+	req = req.WithContext(whileUnanswered(ctx, &p, sent, limit, end))
 	// Use RoundTrip rather than Client.Do, so that redirects are not followed.
 	resp, err := transport.RoundTrip(req)
-	if kept.Load() && r.Quiet <= 0 && brokeOff(err) && m.broken() == nil && ctx.Err() == nil {
+	if p.kept.Load() && r.Quiet <= 0 && brokeOff(err) && m.broken() == nil && ctx.Err() == nil {
 		// Resend by hand: net/http does not recognize a stale connection that closes in the middle of a write.
 		if req.Body, err = m.open(ctx); err == nil {
 			resp, err = transport.RoundTrip(req)
@@ -133,6 +132,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		case errors.Is(err, ErrHungUp):
 		case errors.As(err, &op) && op.Op == "dial":
 			err = errors.Join(ErrDial, err)
+		case p.neverConnected():
+			return sendFailed(r.Target, p.dialError(err))
 		// The connection broke. Checking op.Net excludes TLS alerts, which are also OpErrors.
 		case op != nil && op.Net != "", errors.Is(err, io.EOF):
 			err = unanswered(err)
@@ -142,7 +143,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		return sendFailed(r.Target, markBroken(err))
 	}
 	res, read := c.fullResult(ctx, e, r, t, resp)
-	res.Moved, res.Resent = res.Moved+t.sending, sendings.Load() > 1
+	res.Moved, res.Resent = res.Moved+t.sending, p.sent.Load() > 1
 	if res.Err == nil && res.Reply == nil && read && !resp.Close && resp.TLS == nil {
 		// Wait for the upload to finish, because the step may have answered before reading all the data. See lingeringConn.
 		ended := sent.await(ctx)
@@ -169,22 +170,42 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
+// progress records how far net/http got with a request.
+type progress struct {
+	asked, handshake, connected atomic.Bool // it has asked for a connection, begun a TLS handshake, and got a connection
+	kept                        atomic.Bool
+	sent                        atomic.Int64 // counts sends, because net/http may resend a request that has an Idempotency-Key
+}
+
+// neverConnected reports whether the request failed for want of a connection, as when a handshake fails or a proxy refuses a tunnel.
+func (p *progress) neverConnected() bool {
+	return p.asked.Load() && !p.connected.Load() && p.sent.Load() == 0
+}
+
+func (p *progress) dialError(err error) error {
+	if p.handshake.Load() {
+		err = fmt.Errorf("%w: %w", ErrHandshake, err)
+	}
+	return fmt.Errorf("%w: %w", ErrDial, err)
+}
+
 // whileUnanswered adds httptrace hooks to ctx that follow a request until its response begins. net/http may resend a request by itself, so
 // the hooks count the sends, and call end() to prevent more than "limit". They also time the upload.
 //
-// They set "kept" while the request waits for its first byte on a reused connection. A failure at that point may only mean that the server
+// They set p.kept while the request waits for its first byte on a reused connection. A failure at that point may only mean that the server
 // had closed the idle connection.
-func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
+func whileUnanswered(ctx context.Context, p *progress, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {
-			if sent.Load() >= int64(limit) {
+			if p.asked.Store(true); p.sent.Load() >= int64(limit) {
 				end(ErrHungUp)
 			}
 		},
-		WroteHeaders:         func() { sent.Add(1); body.begin() },
+		WroteHeaders:         func() { p.sent.Add(1); body.begin() },
 		WroteRequest:         func(i httptrace.WroteRequestInfo) { body.end(i.Err) },
-		GotConn:              func(i httptrace.GotConnInfo) { kept.Store(i.Reused) },
-		GotFirstResponseByte: func() { kept.Store(false) },
+		GotConn:              func(i httptrace.GotConnInfo) { p.connected.Store(true); p.kept.Store(i.Reused) },
+		TLSHandshakeStart:    func() { p.handshake.Store(true) },
+		GotFirstResponseByte: func() { p.kept.Store(false) },
 	})
 }
 

@@ -30,6 +30,7 @@ func (c *Client) dialFull(ctx context.Context, network, addr string) (net.Conn, 
 	}
 	conn, err := socket.Dial(ctx, c.Dial, network, addr)
 	if tcp, ok := conn.(*net.TCPConn); ok {
+		socket.CloseWhenLost(tcp)
 		return largeWriter{&lingeringConn{TCPConn: tcp, early: socket.WithEarlyAnswers(tcp)}}, err
 	}
 	return conn, err

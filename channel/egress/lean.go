@@ -11,6 +11,7 @@ import (
 	"net/http/httputil"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -93,7 +94,7 @@ func (x *exchange) run(fresh bool) (err error) {
 // nothing was sent.
 func (x *exchange) connect(fresh bool) (*conn, error) {
 	for {
-		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
+		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh)
 		if err != nil || !cn.used || x.call != nil || x.request.Target.MaxInFlightPerPod == 0 || known(cn.Conn).open {
 			return cn, err
 		}
@@ -107,7 +108,7 @@ func (x *exchange) giveBack(cn *conn, reusable bool) {
 	case x.request.Once:
 		resetOnClose(cn.Conn)
 		cn.Close()
-	case reusable && x.ctx.Err() == nil && (x.endpoint.server != "" || time.Since(cn.made) < renewLean):
+	case reusable && x.ctx.Err() == nil && (x.endpoint.server != "" || !x.endpoint.pool.renews(cn)):
 		x.endpoint.pool.put(cn)
 	default:
 		cn.Close()
@@ -161,6 +162,10 @@ func (x *exchange) receive(cn *conn, br *bufio.Reader) (complete bool, err error
 	h := &x.in.header
 	if err := x.receiveHeader(cn, br); err != nil {
 		return false, err
+	}
+	if h.StatusCode() == http.StatusRequestTimeout && h.ConnectionClose() && cn.used && x.request.Quiet <= 0 {
+		x.fields = nil
+		return false, errStale // some servers say 408 when they close an idle connection, and that is no answer to this request
 	}
 	if x.call != nil {
 		return x.receiveCall(cn, br)
@@ -319,7 +324,7 @@ func unanswered(err error) error {
 
 func isTimeout(err error) bool {
 	var t interface{ Timeout() bool }
-	return errors.As(err, &t) && t.Timeout()
+	return errors.As(err, &t) && t.Timeout() && !errors.Is(err, syscall.ETIMEDOUT) // ETIMEDOUT is a lost connection, not a slow step
 }
 
 // write sends the request, in one write or one writev.

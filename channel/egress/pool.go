@@ -20,8 +20,8 @@ import (
 // one attempt.
 type conn struct {
 	net.Conn
-	used     bool // the connection was pooled, so the server may have closed it while it was idle
-	made     time.Time
+	used     bool      // the connection was pooled, so the server may have closed it while it was idle
+	answered time.Time // when the first response ended
 	since    time.Time // when the connection became idle
 	deadline socket.Deadline
 
@@ -37,6 +37,7 @@ type pool struct {
 	dial     dialFunc
 	limiter  *limiter
 	pacer    *pacer
+	renewal  renewal
 	forCalls bool
 	chosen   atomic.Pointer[pool] // the pool of the pod that was last called directly, bypassing addr
 
@@ -73,15 +74,15 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	return p
 }
 
-// take returns an idle connection, or dials if there is none. If "fresh" is true, it always dials. If "open" is true, it asks the OS about
+// take returns an idle connection, or dials if there is none. If "fresh" is true, it always dials. It asks the OS about
 // a connection that has been idle for a while, and skips it if it is closed.
-func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (*conn, error) {
+func (p *pool) take(ctx context.Context, deadline time.Time, fresh bool) (*conn, error) {
 	for !fresh {
 		c := p.pop()
 		if c == nil {
 			break
 		}
-		if !open || time.Since(c.since) < trusted || known(c.Conn).open {
+		if time.Since(c.since) < trusted || known(c.Conn).open {
 			return c, nil
 		}
 		c.Close()
@@ -94,9 +95,10 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 		return nil, fmt.Errorf("%w: %w", ErrDial, err)
 	}
 	if tcp, ok := nc.(*net.TCPConn); ok {
+		socket.CloseWhenLost(tcp)
 		nc = socket.Of(tcp)
 	}
-	return &conn{Conn: nc, made: time.Now()}, nil
+	return &conn{Conn: nc}, nil
 }
 
 // trusted is how long a pooled connection may be idle before we check that it is still open when reusing it.
@@ -125,7 +127,9 @@ func resetOnClose(c net.Conn) {
 
 // put returns a reusable connection to the pool.
 func (p *pool) put(c *conn) {
-	c.used, c.since = true, time.Now()
+	if c.since = time.Now(); !c.used {
+		c.used, c.answered = true, c.since
+	}
 	p.mu.Lock()
 	closed := p.closed
 	if !closed {
@@ -157,6 +161,7 @@ func (p *pool) reap(t time.Time) (unused bool) {
 
 // close closes the idle connections now, and busy connections when they are given back.
 func (p *pool) close() {
+	p.renewal.closeIdle()
 	p.mu.Lock()
 	idle := p.idle
 	p.idle, p.closed = nil, true

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Origin identifies a service: the host and port of its URL, and Target.LimitKey.
-type Origin struct{ Host, Port, LimitKey string }
+// Origin identifies a service: the host and port of its URL, Target.LimitKey and Target.Service.
+type Origin struct{ Host, Port, LimitKey, Service string }
 
 // Origin returns the service that t belongs to. It has no Host if the URL is invalid.
 func (t *Target) Origin() (o Origin) {
@@ -18,7 +18,7 @@ func (t *Target) Origin() (o Origin) {
 		o.Host, o.Port, _ = net.SplitHostPort(strings.ToLower(hostPort(u))) // cannot fail, as hostPort has just joined them
 	}
 	if o.Host = strings.TrimSuffix(o.Host, "."); t.LimitKey != forCalls {
-		o.LimitKey = t.LimitKey
+		o.LimitKey, o.Service = t.LimitKey, t.Service
 	}
 	return o
 }
@@ -35,6 +35,13 @@ type Replicas interface {
 	Present() <-chan struct{}
 	// SetLimit replaces the per-pod limit for all calls, including calls that are already waiting. Calls without a limit stay unlimited.
 	SetLimit(limit int)
+}
+
+// Chooser is an optional extension of Replicas that tells a retry from a new event. The id is the same for all attempts at one event or
+// Call, or "" if unknown.
+type Chooser interface {
+	TakeFor(id, key string, limit int) Replica
+	AwaitFor(ctx context.Context, id, key string, limit int) (Replica, error)
 }
 
 // Replica is a pod that we call directly, with the scheme of the target's URL. The result of each call updates the pod's health. If its
@@ -58,9 +65,10 @@ const (
 	HealthUnknown Health = iota // the call was cancelled, or failed on our side
 	Healthy
 	Overloaded // 429 or 503
-	Failing    // another 5xx, a timeout, or a broken answer
+	Failing    // another 5xx, a broken answer, or a 4xx that another pod might not give
 	HungUp
 	Unreachable
+	TimedOut // the pod may still be working on the call
 )
 
 // ErrNoPod means that no pod was available for a target with MaxInFlightPerPod. It also matches ErrNoPlace and ErrDial in errors.Is,
@@ -76,8 +84,22 @@ func (noPodError) Unwrap() []error { return []error{ErrNoPlace, ErrDial} }
 type route struct {
 	direct   bool // ask Config.Direct
 	replicas Replicas
-	key      string
+	id, key  string // see Chooser and Replicas
 	limit    int
+}
+
+func (w *route) take() Replica {
+	if c, ok := w.replicas.(Chooser); ok {
+		return c.TakeFor(w.id, w.key, w.limit)
+	}
+	return w.replicas.Take(w.key, w.limit)
+}
+
+func (w *route) await(ctx context.Context) (Replica, error) {
+	if c, ok := w.replicas.(Chooser); ok {
+		return c.AwaitFor(ctx, w.id, w.key, w.limit)
+	}
+	return w.replicas.Await(ctx, w.key, w.limit)
 }
 
 // routeTo returns a route that calls the endpoint's pods directly, or the zero route if the pods are unknown.
@@ -116,7 +138,7 @@ func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
 		w = c.routeTo(e, 0)
 	}
 	if w.replicas != nil {
-		w.key = r.Event.Get("partitionkey")
+		w.id, w.key = cmp.Or(r.IdempotencyKey, r.Event.ID), r.Event.Get("partitionkey")
 		return w
 	}
 	// Do not use Config.Direct for an at-most-once request. The pod that it picks may just have exited, and we could not then try another.

@@ -1,10 +1,12 @@
 package egress
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/url"
 	"regexp"
 	"strings"
@@ -37,7 +39,7 @@ var http2Ended = regexp.MustCompile(`stream error: .*received from peer|http2: s
 // markBroken wraps an error from reading a response in brokenAnswer, if the server has cut the response short.
 func markBroken(err error) error {
 	if !errors.Is(err, event.ErrPayloadUnavailable) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-		errors.Is(err, event.ErrPayloadLength) || socket.IsReset(err) || http2Ended.MatchString(err.Error())) {
+		errors.Is(err, event.ErrPayloadLength) || socket.IsReset(err) || errors.Is(err, net.ErrClosed) || http2Ended.MatchString(err.Error())) {
 		return brokenAnswer{err}
 	}
 	return err
@@ -61,7 +63,9 @@ func (r *Result) why(timeout time.Duration) []byte {
 	if r.Err == nil || r.Status > 299 {
 		return nil
 	}
-	switch late := r.outcome() == late; {
+	// If the attempt's time ends while net/http connects, the error says no more than that.
+	lateToConnect := errors.Is(r.Err, ErrDial) && errors.Is(r.Err, context.DeadlineExceeded) && !errors.As(r.Err, new(*net.OpError))
+	switch late := r.outcome() == late || lateToConnect; {
 	case late && timeout > 0:
 		return fmt.Appendf(nil, "no answer within %v", timeout)
 	case late:

@@ -53,7 +53,7 @@ func (e *endpoint) enter(ctx context.Context, l *lane, w route, path string, fre
 		return s, err
 	}
 	since := time.Now()
-	if s.pod, err = w.replicas.Await(ctx, w.key, w.limit); err != nil {
+	if s.pod, err = w.await(ctx); err != nil {
 		e.pool.limiter.release(s.lane, since, unclear)
 	}
 	s.waited += cmp.Or(time.Since(since), 1)

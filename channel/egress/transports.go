@@ -7,14 +7,6 @@ import (
 	"net"
 	"net/http"
 	"sync"
-	"time"
-)
-
-// A load balancer such as kube-proxy chooses a pod once per connection, so a new pod gets work only from new connections. We therefore
-// replace connections at these intervals. TLS connections cost more to open, and are replaced less often.
-const (
-	renewLean = 5 * time.Second
-	renewFull = 10 * time.Second
 )
 
 // standard holds the net/http transports for one set of CACerts.
@@ -23,14 +15,13 @@ type standard struct {
 
 	mu     sync.Mutex
 	kept   *http.Transport      // reuses connections
-	made   time.Time            // when the transport "kept" was created
 	direct map[string]*standard // transports for calling pods directly, keyed by endpoint.tlsName
 }
 
 func (s *standard) clone() *standard {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &standard{kept: s.kept.Clone(), once: s.once.Clone(), made: time.Now()}
+	return &standard{kept: s.kept.Clone(), once: s.once.Clone()}
 }
 
 func (s *standard) closeIdle() {
@@ -45,6 +36,9 @@ func (s *standard) closeIdle() {
 // transport returns the transport for a request to e.
 func (e *endpoint) transport(once bool) *http.Transport {
 	s := e.standard
+	if e.server == "" && !once {
+		return e.pool.renewed(s.kept)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.server != "" {
@@ -55,9 +49,6 @@ func (e *endpoint) transport(once bool) *http.Transport {
 			s.direct[e.tlsName] = &standard{kept: toServers(s.kept, e.tlsName), once: toServers(s.once, e.tlsName)}
 		}
 		s = s.direct[e.tlsName]
-	} else if time.Since(s.made) > renewFull { // net/http has no limit on the age of a connection, so replace the whole transport
-		s.kept.CloseIdleConnections()
-		s.kept, s.made = s.kept.Clone(), time.Now()
 	}
 	if once {
 		return s.once

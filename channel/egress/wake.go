@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -22,6 +24,12 @@ type Waker interface {
 	//
 	// Set "via" to send it straight to Knative's activator rather than to the host in the target's URL.
 	Wake(ctx context.Context, t *Target, via Activator) error
+}
+
+// Lister is an optional extension of Replicas, with which Wake reaches every pod.
+type Lister interface {
+	// Each calls visit with the Address and Host (see Replica) of each pod. visit must not block.
+	Each(visit func(address, host string))
 }
 
 // Activator is the host and port of a Knative activator, with the headers that name a revision.
@@ -48,6 +56,31 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 	if err != nil {
 		return err
 	}
+	var pods []endpoint
+	if all, ok := c.routeTo(e, 0).replicas.(Lister); ok && t.Wake != "" && via.Address == "" {
+		all.Each(func(address, host string) {
+			at := *e
+			at.server = address
+			at.setHost(host)
+			pods = append(pods, at)
+		})
+	}
+	if len(pods) < 2 {
+		return e.wake(ctx, t, via)
+	}
+	// Wake every pod, because the event's pod is chosen only when the event comes.
+	errs := make([]error, len(pods))
+	var waking sync.WaitGroup
+	for i := range pods {
+		waking.Go(func() { errs[i] = pods[i].wake(ctx, t, via) })
+	}
+	if waking.Wait(); slices.Contains(errs, nil) {
+		return nil
+	}
+	return errs[0]
+}
+
+func (e *endpoint) wake(ctx context.Context, t *Target, via Activator) error {
 	stay := hangUpAtActivator
 	if !e.lean || via.Address == "" { // send the request to the target's URL, like an event, instead of to the activator
 		via, stay = Activator{}, hangUpAfter
@@ -60,7 +93,7 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 		request = httptrace.WithClientTrace(request, &httptrace.ClientTrace{WroteHeaders: func() { time.AfterFunc(stay, hangUp) }})
 	}
 	u, _ := url.Parse(t.URL) // c.endpoint has checked it
-	req, err := http.NewRequestWithContext(request, method, u.Scheme+"://"+cmp.Or(via.Address, u.Host)+cmp.Or(t.Wake, "/"), http.NoBody)
+	req, err := http.NewRequestWithContext(request, method, u.Scheme+"://"+cmp.Or(via.Address, e.server, u.Host)+cmp.Or(t.Wake, "/"), http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -69,7 +102,7 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 	for _, h := range via.Headers {
 		req.Header.Set(h.Name, h.Value)
 	}
-	resp, err := e.standard.once.RoundTrip(req)
+	resp, err := e.transport(true).RoundTrip(req)
 	if err != nil {
 		if request.Err() != nil && ctx.Err() == nil {
 			return nil // not a failure: we cancelled the request on purpose after sending it

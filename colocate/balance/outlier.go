@@ -121,6 +121,25 @@ func (s *Set) eject(m *member, now time.Duration) {
 	}
 }
 
+// Eject ejects a replica at once, unless that would exceed Outlier.MaxShare.
+func (s *Set) Eject(replica string) {
+	if m := s.state.Load().all.find(replica); m != nil {
+		s.eject(m, s.b.now())
+	}
+}
+
+// Readmit ends a replica's ejection and its run of failures. Call it when the failures turn out not to be the replica's fault.
+func (s *Set) Readmit(replica string) {
+	if m := s.state.Load().all.find(replica); m != nil {
+		m.health.consecutive.Store(0)
+		m.health.until.Store(min(m.health.until.Load(), int64(s.b.now())))
+	}
+}
+
+// minShortfall is how far a success rate must at least be below the mean. Among flawless replicas the deviation is so small that a single
+// bad event would eject a replica.
+const minShortfall = 0.02
+
 // compareRates ejects the replicas whose success rate is far below the mean.
 func (s *Set) compareRates(now time.Duration) {
 	cfg := &s.b.cfg.Outlier
@@ -138,7 +157,7 @@ func (s *Set) compareRates(now time.Duration) {
 	}
 	mean, deviation := spread(rates)
 	for i, m := range members {
-		if rates[i] < mean-cfg.Deviations*deviation {
+		if rates[i] < mean-max(cfg.Deviations*deviation, minShortfall) {
 			s.eject(m, now)
 		}
 	}

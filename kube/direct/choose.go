@@ -55,7 +55,7 @@ func (t table) choose(host string, e *event.Event) egress.Server {
 	paths := t[host]
 	for i := range paths {
 		if p := &paths[i]; p.fits(e) {
-			return p.choose(e.Get("partitionkey"))
+			return p.choose(e.ID, e.Get("partitionkey"))
 		}
 	}
 	return nil
@@ -86,14 +86,14 @@ func (p *path) fits(e *event.Event) bool {
 // choose picks a revision at random, weighted by traffic share, and returns one of its servers. If any revision has no usable server, it
 // returns nil, so that every event goes through the ingress. A fallback for just that revision would skew the split, because the ingress
 // would spread its events over all revisions.
-func (p *path) choose(key string) egress.Server {
+func (p *path) choose(id, key string) egress.Server {
 	if !p.callable() {
 		return nil
 	}
 	n := rand.IntN(p.total)
 	for i := range p.shares {
 		if n < p.shares[i].upTo {
-			return p.shares[i].use(key)
+			return p.shares[i].use(id, key)
 		}
 	}
 	return nil
@@ -109,10 +109,10 @@ func (p *path) callable() bool {
 	return true
 }
 
-// use reserves one of the revision's servers for an event with the given partition key, or returns nil.
-func (s *share) use(key string) egress.Server {
+// use reserves one of the revision's servers for an event with the given id and partition key, or returns nil.
+func (s *share) use(id, key string) egress.Server {
 	for _, g := range s.groups {
-		if chosen := g.TakeWith(key, 0, s.headers); chosen != nil {
+		if chosen := g.TakeWith(id, key, 0, s.headers); chosen != nil {
 			return chosen
 		}
 	}

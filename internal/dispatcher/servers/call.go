@@ -2,7 +2,6 @@ package servers
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -25,17 +24,20 @@ type call struct {
 	pod     *Pod // member.Pod, readable without the lock
 	choice  balance.Choice
 	headers []event.Attribute
+
+	id           string // see egress.Chooser
+	afterTimeout bool   // when the call began, the pod had answered nothing since a timeout
 }
 
 var calls = sync.Pool{New: func() any { return new(call) }}
 
-func (g *Group) begin(m *member, choice balance.Choice) *call {
+func (g *Group) begin(id string, m *member, choice balance.Choice) *call {
 	m.calls++
-	if m.failures > 0 && g.hasHealthyPod() {
+	if m.failures > 0 && g.doesWorse(m) {
 		g.rest(m) // try the pod with this call alone, not with all calls that come before its answer
 	}
 	c := calls.Get().(*call)
-	*c = call{group: g, member: m, pod: m.Pod, choice: choice}
+	*c = call{group: g, member: m, pod: m.Pod, choice: choice, id: id, afterTimeout: !m.timedOut.IsZero()}
 	return c
 }
 
@@ -60,43 +62,16 @@ func (c *call) Done(lost bool) {
 
 func (c *call) End(h egress.Health) (outlier bool) {
 	g, m, choice := c.group, c.member, c.choice
-	*c = call{}
-	calls.Put(c)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m.calls--
-	if result := g.learn(m, h); m != &g.url {
+	if result := g.learn(c, h); m != &g.url {
 		choice.Done(balance.Outcome{Result: result})
 	}
+	*c = call{}
+	calls.Put(c)
 	g.serve()
 	return m.resting
-}
-
-// learn updates m's health after a call, and returns the result to report to the balancer.
-func (g *Group) learn(m *member, h egress.Health) balance.Result {
-	switch {
-	case h == egress.HealthUnknown, m.gone:
-	case h == egress.Healthy:
-		m.failures = 0
-		return balance.Succeeded
-	case m.Probe != nil && (h == egress.Unreachable || h == egress.HungUp):
-		m.Probe.Lost()
-	case h == egress.Unreachable:
-		g.redial(m)
-	default:
-		m.failures++
-		if !g.hasHealthyPod() {
-			break
-		}
-		if g.rest(m); h != egress.Overloaded {
-			return balance.Failed
-		}
-	}
-	return balance.Abandoned
-}
-
-func (g *Group) hasHealthyPod() bool {
-	return slices.ContainsFunc(g.listed, func(m *member) bool { return m.failures == 0 && m.reachable() })
 }
 
 // rest briefly stops calls to pod m after repeated failures. A pod that fails fast looks idle, so the balancer would send it even more
@@ -121,9 +96,11 @@ func (g *Group) redial(m *member) {
 	}
 	ctx, stop := context.WithCancel(context.Background()) // the dialing outlives the call, and ends when the pod is removed
 	m.redial = stop
-	address := m.Address
+	// A pod whose TLS handshakes fail does accept connections, so wait longer each time.
+	address, first := m.Address, sleep.Doubled(firstRedial, m.redials, maxRedial)
+	m.redials++
 	g.view.dialing.Go(func() {
-		for pauses := (sleep.Backoff{First: firstRedial, Max: maxRedial}); pauses.Wait(ctx); {
+		for pauses := (sleep.Backoff{First: first, Max: maxRedial}); pauses.Wait(ctx); {
 			if c, err := g.view.dial(ctx, "tcp", address); err == nil {
 				c.Close()
 				break

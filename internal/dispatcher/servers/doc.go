@@ -18,5 +18,7 @@
 //     can be reached directly. We then allow as many calls as for one pod, and count each of them against every pod.
 //   - When a pod becomes unready, we keep counting its calls in flight. It may have failed its readiness probe only because it is busy.
 //   - If all pods are failing, none is ejected. The fault is then elsewhere, and all pods are needed once it is fixed.
+//   - Envoy and Linkerd count failed requests, so the retries of one bad event can eject a pod. We count each event once. We do not wait
+//     for another pod to succeed with that event, because a step without retries would never give us that proof.
 //   - We do not prefer pods in the same zone. Pods do not report their load, so nearby ones would get all calls while others are idle.
 package servers

@@ -29,27 +29,29 @@ type Group struct {
 	limit    int                // the per-pod limit passed to the latest Await
 	override int                // the argument of SetLimit, or 0
 	waiting  []*waiter
+	failed   failedEvents
 	present  chan struct{} // closed when a pod appears; nil if nobody waits for that
 	picking  struct {      // parameters that g.take sets for the callback g.allows
 		limit  int
 		anyway bool
+		avoid  []*member
 	}
 }
 
 // member is the state of a pod in one Group. Group.mu guards it.
 type member struct {
 	*Pod
-	gone     bool
-	calls    int
-	failures int                // consecutive failures
-	resting  bool               // calls avoid the pod for a short time, after repeated failures
-	redial   context.CancelFunc // set while the pod accepts no connections
+	record
+	gone    bool
+	calls   int
+	resting bool               // calls avoid the pod for a short time, after repeated failures
+	redial  context.CancelFunc // set while the pod accepts no connections
 }
 
 func (m *member) reachable() bool { return m.redial == nil && (m.Probe == nil || m.Probe.Usable()) }
 
 type waiter struct {
-	key     string
+	id, key string
 	granted chan *call // capacity 1
 }
 
@@ -104,14 +106,28 @@ func (g *Group) isBusyAlone() bool {
 // Len implements egress.Replicas.
 func (g *Group) Len() int { return int(g.size.Load()) }
 
-// Take implements egress.Replicas.
-func (g *Group) Take(key string, limit int) egress.Replica { return g.TakeWith(key, limit, nil) }
-
-// TakeWith is like Take, for a call with extra headers.
-func (g *Group) TakeWith(key string, limit int, headers []event.Attribute) egress.Replica {
+// Each implements egress.Lister.
+func (g *Group) Each(visit func(address, host string)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c := g.take(key, limit)
+	for _, m := range g.listed {
+		visit(m.Address, m.Host)
+	}
+}
+
+// Take implements egress.Replicas.
+func (g *Group) Take(key string, limit int) egress.Replica { return g.TakeFor("", key, limit) }
+
+// TakeFor implements egress.Chooser.
+func (g *Group) TakeFor(id, key string, limit int) egress.Replica {
+	return g.TakeWith(id, key, limit, nil)
+}
+
+// TakeWith is like TakeFor, for a call with extra headers.
+func (g *Group) TakeWith(id, key string, limit int, headers []event.Attribute) egress.Replica {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	c := g.take(id, key, limit)
 	if c == nil {
 		return nil
 	}
@@ -120,11 +136,12 @@ func (g *Group) TakeWith(key string, limit int, headers []event.Attribute) egres
 }
 
 // take reserves a pod. It picks a failing pod only if no pod is healthy, because trying is then better than waiting.
-func (g *Group) take(key string, limit int) *call {
+func (g *Group) take(id, key string, limit int) *call {
 	if limit > 0 {
 		limit = cmp.Or(g.override, limit)
 	}
 	g.picking.limit, g.picking.anyway = limit, false
+	g.picking.avoid = g.toAvoid(g.failed.find(id))
 	choice, ok := g.set.PickAmong(key, g.allowed, false)
 	if !ok && !slices.ContainsFunc(g.listed, func(m *member) bool { return g.leftOut(m) == "" }) {
 		g.picking.anyway = true
@@ -132,16 +149,20 @@ func (g *Group) take(key string, limit int) *call {
 	}
 	switch {
 	case ok:
-		return g.begin(g.byID[choice.Replica()], choice)
+		return g.begin(id, g.byID[choice.Replica()], choice)
 	case g.url.calls < limit && g.urlStandsIn() && !slices.ContainsFunc(g.listed, func(m *member) bool { return m.calls+g.url.calls >= limit }):
-		return g.begin(&g.url, choice)
+		return g.begin(id, &g.url, choice)
 	}
 	return nil
 }
 
 func (g *Group) allows(id string) bool {
-	m, p := g.byID[id], g.picking
-	return (p.limit == 0 || m.calls+g.url.calls < p.limit) && m.reachable() && (p.anyway || !m.resting)
+	m, p := g.byID[id], &g.picking
+	return g.hasRoom(m) && m.reachable() && (p.anyway || !m.resting && !slices.Contains(p.avoid, m) && !g.givesWay(m))
+}
+
+func (g *Group) hasRoom(m *member) bool {
+	return g.picking.limit == 0 || m.calls+g.url.calls < g.picking.limit
 }
 
 func (g *Group) reachesPod() bool { return slices.ContainsFunc(g.listed, (*member).reachable) }
@@ -154,13 +175,17 @@ func (g *Group) hasPod() bool { return g.reachesPod() || g.urlStandsIn() }
 
 // serve gives free pods to the calls that have waited longest. Call it after each change that may free a pod.
 func (g *Group) serve() {
-	for len(g.waiting) > 0 {
-		c := g.take(g.waiting[0].key, g.limit)
-		if c == nil {
+	for i := 0; i < len(g.waiting); {
+		w := g.waiting[i]
+		if c := g.take(w.id, w.key, g.limit); c != nil {
+			w.granted <- c
+			copy(g.waiting[1:], g.waiting[:i])
+			g.waiting[0], g.waiting = nil, g.waiting[1:]
+		} else if slices.ContainsFunc(g.picking.avoid, g.hasRoom) {
+			i++ // a retry that waits for another pod holds up no other call
+		} else {
 			break
 		}
-		g.waiting[0].granted <- c
-		g.waiting[0], g.waiting = nil, g.waiting[1:]
 	}
 	if g.present != nil && g.hasPod() {
 		close(g.present)
@@ -189,7 +214,12 @@ func (g *Group) Present() <-chan struct{} {
 
 // Await implements egress.Replicas.
 func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replica, error) {
-	w := &waiter{key, make(chan *call, 1)}
+	return g.AwaitFor(ctx, "", key, limit)
+}
+
+// AwaitFor implements egress.Chooser.
+func (g *Group) AwaitFor(ctx context.Context, id, key string, limit int) (egress.Replica, error) {
+	w := &waiter{id, key, make(chan *call, 1)}
 	g.mu.Lock()
 	g.limit, g.waiting = limit, append(g.waiting, w)
 	g.serve()

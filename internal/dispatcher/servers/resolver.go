@@ -61,24 +61,30 @@ func (r *Resolver) publish() {
 	var all []Service
 	used := make(map[string][]netip.Addr)
 	for _, d := range r.declared {
-		s, seen := Service{Origins: d.Origins, ByURL: d.ByURL}, make(map[string]bool)
-		add := func(p Pod, address string) {
+		s, seen := Service{ID: d.ID, Origins: d.Origins, ByURL: d.ByURL}, make(map[string]bool)
+		// The name is part of a pod's identity, because a gateway serves several names at one address.
+		add := func(p Pod, name, address string) {
 			if p.Address = address; p.ID == "" {
-				p.ID, p.Name = address, address
+				if p.ID, p.Name = name+address, address; len(d.Pods) > 1 {
+					p.Name = p.ID
+				}
 			}
-			if !seen[address] {
-				s.Pods, seen[address] = append(s.Pods, p), true
+			if !seen[name+address] {
+				s.Pods, seen[name+address] = append(s.Pods, p), true
 			}
 		}
 		for _, p := range d.Pods {
 			host, port, _ := net.SplitHostPort(p.Address)
 			if _, err := netip.ParseAddr(host); err == nil || p.ID != "" || host == "localhost" {
-				add(p, p.Address)
+				add(p, "", p.Address)
 				continue
 			}
 			used[host] = r.found[host]
 			for _, ip := range used[host] {
-				add(p, net.JoinHostPort(ip.String(), port))
+				address := net.JoinHostPort(ip.String(), port)
+				if !slices.ContainsFunc(d.Pods, func(local Pod) bool { return local.ID != "" && local.Address == address }) {
+					add(p, host+"/", address)
+				}
 			}
 		}
 		if len(s.Pods) > 1 || len(d.Pods) > 1 || d.Limited {

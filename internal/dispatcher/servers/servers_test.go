@@ -3,6 +3,7 @@ package servers
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -33,6 +34,7 @@ type world struct {
 	target egress.Target
 	conns  chan net.Conn
 	sends  sync.WaitGroup
+	step   http.HandlerFunc // if set, answers all calls
 
 	mu                             sync.Mutex
 	status, dials, got, busy, most map[string]int // by host; the status -1 refuses connections
@@ -90,6 +92,10 @@ func (w *world) add(to map[string]int, host string, n int) int {
 
 func (w *world) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	w.add(w.got, r.RemoteAddr, 1)
+	if w.step != nil {
+		w.step(rw, r)
+		return
+	}
 	if status := w.add(w.status, r.RemoteAddr, 0); status > 0 {
 		rw.WriteHeader(status)
 		return
@@ -109,7 +115,7 @@ func (w *world) has(letters string) {
 }
 
 func send(c *egress.Client, t *egress.Target, timeout time.Duration) egress.Result {
-	e := &event.Event{SpecVersion: "1.0", ID: "1", Source: "/s", Type: "t", Attributes: []event.Attribute{{Name: "partitionkey", Value: "k"}}}
+	e := &event.Event{SpecVersion: "1.0", ID: rand.Text(), Source: "/s", Type: "t", Attributes: []event.Attribute{{Name: "partitionkey", Value: "k"}}}
 	return c.Send(context.Background(), &egress.Request{Target: t, PreferReply: true, Event: e}, egress.Binary, timeout)
 }
 
@@ -154,11 +160,11 @@ func TestView_ChoosesAsTheSettingsSay(t *testing.T) {
 }
 
 func TestView_LeavesOutAPodThatFailsQuicklyUnlessAllDo(t *testing.T) {
-	for status, most := range map[int]int{500: 5, 503: 20} { // 503: ten calls while the pause doubles, and then one a second
+	for status, most := range map[int]int{500: 5, 404: 5, 503: 20} { // 503: ten calls while the pause doubles, and then one a second
 		inWorld(t, 0, "abc", func(w *world) {
 			w.add(w.status, "a", status)
 			w.start(100, 100*time.Millisecond)
-			if w.sends.Wait(); w.got["a"] > most || strings.Contains(w.Describe(&w.target).Pods[0].LeftOut, "again") != (status == 500) {
+			if w.sends.Wait(); w.got["a"] > most || strings.Contains(w.Describe(&w.target).Pods[0].LeftOut, "again") != (status != 503) {
 				t.Errorf("status %d: calls %v, %+v", status, w.got, w.Describe(&w.target))
 			}
 		})
@@ -248,7 +254,7 @@ func TestGroup_KeepsItsLimitWhenItsURLChanges(t *testing.T) {
 }
 
 func TestClient_RenewsOnlyConnectionsToURLs(t *testing.T) {
-	for _, row := range [][3]string{{"http://url", "a", "a:1"}, {"http://url", "", "url:5"}, {"http://user@url", "a", "a:1"}, {"http://user@url", "", "url:3"}} {
+	for _, row := range [][3]string{{"http://url", "a", "a:1"}, {"http://url", "", "url:4"}, {"http://user@url", "a", "a:1"}, {"http://user@url", "", "url:3"}} {
 		inWorld(t, 0, row[1], func(w *world) {
 			w.target.URL = row[0] // a user name in the URL makes the Client use net/http
 			w.start(15, 2*time.Second)
@@ -266,8 +272,10 @@ func TestClient_ChecksAPodAsItWouldTheURL(t *testing.T) {
 	for _, row := range []struct{ scheme, name, want string }{
 		{"https", "example.com", "<nil> pod example.com"}, {"https", "other.invalid", "not other.invalid"}, {"https", "", "forbidden"}, {"http", "", "forbidden"},
 	} {
-		u := &url.URL{Scheme: row.scheme, Host: "localhost:1"}
-		v.Set([]Service{{Origins: []egress.Origin{{Host: "localhost", Port: "1"}}, Pods: []Pod{{ID: "p", Name: "pod", Address: pod.Listener.Addr().String(), Host: row.name}}}})
+		_, port, _ := net.SplitHostPort(pod.Listener.Addr().String())
+		u := &url.URL{Scheme: row.scheme, Host: "localhost:" + port}
+		v.Set(nil)
+		v.Set([]Service{{Origins: []egress.Origin{{Host: "localhost", Port: port}}, Pods: []Pod{{ID: "p", Name: "pod", Address: pod.Listener.Addr().String(), Host: row.name}}}})
 		c := egress.New(egress.Config{
 			Replicas: v.Replicas, TLS: func(string) (*tls.Config, error) { return &tls.Config{RootCAs: roots}, nil },
 			RefuseCalls: func(netip.AddrPort) error { return map[string]error{"": errors.New("forbidden")}[row.name] },
@@ -302,6 +310,61 @@ func TestResolver_CountsTheAddressesOfOneFamily(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestResolver_KeepsTheLimitWhenTheFirstAddressGoes(t *testing.T) {
+	inWorld(t, 1, "", func(w *world) {
+		r, pods := NewResolver(w.View), []Pod{{Address: "127.0.0.1:80"}, {Address: "127.0.0.2:80"}}
+		r.Set([]Declared{{Service{ID: "x", Origins: []egress.Origin{w.target.Origin()}, Pods: pods}, true}})
+		w.start(2, 0)
+		edited := egress.Target{URL: "http://127.0.0.2", MaxInFlightPerPod: 1}
+		r.Set([]Declared{{Service{ID: "x", Origins: []egress.Origin{edited.Origin()}, Pods: pods[1:]}, true}})
+		send(w.client, &edited, time.Minute)
+		w.want(w.most, "127.0.0.1:1 127.0.0.2:1")
+	})
+}
+
+func TestResolver_TwoNamesAtOneGatewayAreWokenAndCalled(t *testing.T) {
+	inWorld(t, 1, "", func(w *world) {
+		r, seen := NewResolver(w.View), map[string]int{}
+		w.step = func(_ http.ResponseWriter, r *http.Request) {
+			w.add(seen, r.Method+"-"+r.Host, 1)
+			time.Sleep(time.Second)
+		}
+		r.lookup = func(context.Context, string, string) ([]netip.Addr, error) {
+			return []netip.Addr{netip.IPv6Loopback()}, nil
+		}
+		r.Set([]Declared{{Service{Origins: []egress.Origin{w.target.Origin()}, Pods: []Pod{{Address: "a:80", Host: "a"}, {Address: "b:80", Host: "b"}}}, true}})
+		go r.Run(w.t.Context())
+		synctest.Wait()
+		w.target.Wake = "/healthz"
+		if err := w.client.Wake(w.t.Context(), &w.target, egress.Activator{}); err != nil {
+			t.Error(err)
+		}
+		w.start(2, 0)
+		w.want(seen, "GET-a:1 GET-b:1 POST-a:1 POST-b:1")
+	})
+}
+
+func TestClient_RenewsFewConnectionsASecond(t *testing.T) {
+	for _, address := range []string{"http://url", "http://user@url"} {
+		inWorld(t, 0, "", func(w *world) {
+			const callers, seconds = 100, 30
+			w.target.URL = address
+			for i := range callers {
+				w.sends.Go(func() {
+					time.Sleep(time.Duration(i) * time.Second / callers)
+					for range seconds {
+						send(w.client, &w.target, time.Minute)
+					}
+				})
+			}
+			w.sends.Wait()
+			if renewed := w.dials["url"] - callers; renewed < callers/2 || renewed > 5*seconds {
+				t.Errorf("%s: %d connections were renewed in %d s", address, renewed, seconds)
+			}
+		})
+	}
 }
 
 // BenchmarkTake measures the cost of choosing a pod in the worst case, when all pods are busy.

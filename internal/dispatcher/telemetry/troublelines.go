@@ -250,6 +250,8 @@ func fault(h *channel.Hop) string {
 		return fmt.Sprintf("answers %d", r.Status)
 	case errors.Is(r.Err, egress.ErrPayload):
 		return "cannot be sent the data of an event"
+	case errors.Is(r.Err, egress.ErrHandshake):
+		return "fails the TLS handshake"
 	case errors.As(r.Err, &timeout) && timeout.Timeout() && errors.Is(r.Err, egress.ErrDial):
 		return "cannot be reached"
 	case errors.As(r.Err, &timeout) && timeout.Timeout():

@@ -117,6 +117,7 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 		"`FILE` with a key and a certificate, as \"sidecar make-certificate\" writes it: the address takes TLS as well")
 	flags.BoolVar(&o.await, "await-keys", false, "start although files of keys are not there yet, and wait for them")
 	flags.IntVar(&o.MaxInFlight, "max-in-flight", sidecar.DefaultMaxInFlight, "most calls of one step at a time")
+	flags.Func("concurrency", "`PORT=N`: most calls of that step at a time, while further chains wait; may be given several times", o.concurrency)
 	flags.IntVar(&o.MaxChains, "max-chains", sidecar.DefaultMaxChains, "most chains at a time")
 	flags.DurationVar(&o.MaxWait, "max-wait", sidecar.DefaultMaxWait,
 		"how long a chain may wait for a place at a step that is not its first")
@@ -165,6 +166,21 @@ func (o *options) ready(s string) error {
 		o.Ready = make(map[uint16]string)
 	}
 	o.Ready[uint16(n)] = s[len(port):]
+	return nil
+}
+
+// concurrency parses one --concurrency flag.
+func (o *options) concurrency(s string) error {
+	before, after, _ := strings.Cut(s, "=")
+	port, portErr := strconv.ParseUint(before, 10, 16)
+	n, err := strconv.Atoi(after)
+	if portErr != nil || err != nil {
+		return errors.New("want PORT=N, such as 9101=4")
+	}
+	if o.Concurrency == nil {
+		o.Concurrency = make(map[uint16]int)
+	}
+	o.Concurrency[uint16(port)] = n
 	return nil
 }
 

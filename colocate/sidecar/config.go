@@ -33,6 +33,9 @@ type Config struct {
 	Certificate *tls.Certificate
 	// MaxInFlight limits the concurrent calls to each step; 64 if zero.
 	MaxInFlight int
+	// Concurrency gives steps a lower limit than MaxInFlight, by port. A chain that begins at such a step waits for a slot, and is not
+	// refused: Knative Serving has chosen this pod, and scales by the requests that are under way.
+	Concurrency map[uint16]int
 	// MaxChains limits the chains in the pod, including waiting chains; 1024 if zero.
 	MaxChains int
 	// MaxWait limits how long a chain waits for a slot at a step; 10 s if zero. A request can only lower it.
@@ -163,6 +166,11 @@ func (c *Config) Validate() error {
 	for port := range c.Ready {
 		if !slices.ContainsFunc(c.Allow, func(p Port) bool { return p.Number == port }) {
 			return fmt.Errorf("readiness of port %d: want a port that is allowed", port)
+		}
+	}
+	for port, n := range c.Concurrency {
+		if n < 1 || !slices.ContainsFunc(c.Allow, func(p Port) bool { return p.Number == port }) {
+			return fmt.Errorf("concurrency %d at port %d: want at least 1, and a port that is allowed", n, port)
 		}
 	}
 	for name, port := range c.Names {

@@ -68,6 +68,9 @@ func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 		s.refuse(ctx, 0, notMine(http.StatusBadRequest, err))
 		return
 	}
+	if s.s.Concurrency[slip.calls[limits.Start].Port] > 0 && limits.Wait <= 0 {
+		limits.Wait = s.s.MaxWait
+	}
 	c := &chain{
 		s: s.s, slip: slip, limits: limits, stepwise: limits.Stepwise, replies: budget.Replies{Budget: s.s.memory},
 		position: position{at: limits.Start, end: len(slip.calls), first: true, tracing: limits.Traced},

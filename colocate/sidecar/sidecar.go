@@ -1,6 +1,7 @@
 package sidecar
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -66,7 +67,8 @@ func New(c Config) (*Sidecar, error) {
 	s := &Sidecar{Config: c.withDefaults()}
 	s.memory = budget.New(s.Memory)
 	for _, p := range s.Allow {
-		s.steps = append(s.steps, newStep(p, strconv.Itoa(int(p.Number)), s.MaxInFlight))
+		limit := min(s.MaxInFlight, cmp.Or(s.Concurrency[p.Number], s.MaxInFlight))
+		s.steps = append(s.steps, newStep(p, strconv.Itoa(int(p.Number)), limit))
 	}
 	s.byName, s.dialer.Timeout = make(map[string]*step, len(s.Names)), stepDialTimeout
 	for name, port := range s.Names {

@@ -29,6 +29,7 @@ type endpoints struct {
 	service   string // "namespace/name" of the revision's Service, as KIngresses refer to it
 	pods      bool   // the addresses are the revision's pods, never activators
 	ready     bool   // an endpoint is ready, with whatever protocol
+	standIn   standInLabels
 	addresses []string
 	names     map[string]string // pod names, keyed by IP address
 }
@@ -41,6 +42,7 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 	out := &endpoints{service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName], ready: hasReady(s)}
 	if s.Labels[serviceTypeLabel] == privateType {
 		out.service, out.pods = s.Namespace+"/"+s.Labels[revisionLabel], true
+		out.standIn = standInLabelsOf(s.Labels)
 	}
 	if s.AddressType == discoveryv1.AddressTypeFQDN {
 		return out

@@ -1,6 +1,8 @@
 package direct
 
 import (
+	"strings"
+
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -102,8 +104,8 @@ func keepSlice(object any) (any, error) {
 		},
 		AddressType: s.AddressType, Ports: s.Ports,
 	}
-	for _, name := range []string{discoveryv1.LabelServiceName, serviceTypeLabel, revisionLabel} {
-		if v, ok := s.Labels[name]; ok {
+	for name, v := range s.Labels {
+		if name == discoveryv1.LabelServiceName || name == serviceTypeLabel || name == revisionLabel || strings.HasPrefix(name, standin.StepLabel) {
 			out.Labels[name] = v
 		}
 	}

@@ -48,6 +48,7 @@ type Router struct {
 	dirty  chan struct{}         // requests an update; capacity 1
 
 	standIns        atomic.Pointer[StandIns]
+	startups        startups // used only by Run
 	meshed          func(namespace string) bool
 	standInsChanged func(was, now *StandIns)
 

@@ -73,9 +73,11 @@ func (r *Router) withStandIns(all *objects, g Guard, hosts map[string]bool) map[
 	}
 	all.mu.Lock()
 	f := standInFinder{ingresses: maps.Clone(all.ingresses), domain: r.domain, meshed: r.meshed}
+	newest := newestRevisions(all.slices)
 	all.mu.Unlock()
 	f.ingresses = guarded(f.ingresses, g)
 	found := f.find(hosts)
+	r.startups = r.startups.report(&f, newest, found, r.markDirty)
 	for _, s := range found.Steps {
 		if s.StandIn != "" {
 			hosts[s.StandIn] = true

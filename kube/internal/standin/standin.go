@@ -13,6 +13,10 @@ import (
 // by commas. Knative Serving copies it to the KIngress.
 const Annotation = "sidestep.dev/stands-in-for"
 
+// StepLabel, followed by the name of a step's Service, is a label of a stand-in's revisions. Its value is the stand-in's name. The label
+// reaches the revision's EndpointSlices, so dispatchers see a stand-in that never starts, although it gets no KIngress.
+const StepLabel = "stands-in-for.sidestep.dev/"
+
 // MaxSteps is how many steps a sidecar can call.
 const MaxSteps = 64
 

@@ -290,7 +290,7 @@ func (a *app) printPatches(ctx context.Context, f *Fleet, all []advice) error {
 			for _, s := range all[i].steps {
 				steps = append(steps, s.Subscription)
 			}
-			err = a.colocate(ctx, f, all[i].Flow, steps)
+			err = a.colocate(ctx, f, all[i].Flow, steps, colocateFlags{})
 		}
 		if err != nil {
 			return fmt.Errorf("%s cannot share a pod yet: %w", inWords(all[i].Steps), err)

@@ -51,6 +51,9 @@ func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []admina
 	answers := map[string][]any{adminapi.EventsPath: {adminapi.Seen{Events: events}}, adminapi.ObjectsPath: {
 		json.RawMessage(`{"metadata": {"name": "small", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9100"}}}`),
 		json.RawMessage(`{"metadata": {"name": "two", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9200, http://127.0.0.1:9201"}}}`),
+		json.RawMessage(`{"metadata": {"name": "no", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9400"}}}`),
+		json.RawMessage(`{"metadata": {"name": "split", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9500"}}}`),
+		json.RawMessage(`{"metadata": {"name": "render", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9500"}}}`),
 	}}
 	for i := range steps {
 		answers[adminapi.FlowsPath] = append(answers[adminapi.FlowsPath], steps[i])
@@ -161,5 +164,32 @@ func TestColocate_PrintsALocalPodOfTheStepsThatFit(t *testing.T) {
 	f = measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) { steps[0].Destination = "http://127.0.0.1:9200" })
 	if _, notes, _ := run(t, "kubectl-sidestep", f, "colocate", "photos"); !strings.Contains(notes, "is left out: it has several addresses") {
 		t.Errorf("with replicas: %s", notes)
+	}
+}
+
+func TestColocate_PrintsOnlyALocalPodThatWillBeUsed(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
+		steps[0].Destination, steps[1].Destination, steps[2].Destination = "http://127.0.0.1:9100", "http://127.0.0.1:9400", "http://127.0.0.1:9500"
+	})
+	out, notes, _ := run(t, "kubectl-sidestep", f, "colocate", "photos")
+	if !strings.Contains(out, `{service: "no",`) || strings.Contains(out, "9500") || !strings.Contains(notes, "split and render") {
+		t.Errorf("%s%s", out, notes)
+	}
+}
+
+func TestColocate_ChecksItsFlags(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, nil)
+	f.Colocate = func(_ context.Context, c *Colocation) error {
+		c.Objects = fmt.Sprintln(c.All, c.PortEnv)
+		return nil
+	}
+	for flag, want := range map[string]string{
+		"frame=BIND=:{port}": "true map[frame:BIND=:{port}]", "frame": "SERVICE=VARIABLE", "frame=BIND=:80": "SERVICE=VARIABLE", "fram=BIND": `names "fram"`,
+	} {
+		if out, notes, _ := run(t, "kubectl-sidestep", f, "colocate", "photos", "--all", "--port-env", flag); !strings.Contains(out+notes, want) {
+			t.Errorf("%s: want %s in %s%s", flag, want, out, notes)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -23,9 +24,44 @@ type Colocation struct {
 	Namespace string          `json:"namespace"`
 	Name      string          `json:"name"`
 	Steps     []ColocatedStep `json:"-"`
+	// All asks for the steps' Services even if the shared pods are not ready.
+	All bool `json:"-"`
+	// PortEnv maps a step's Service to the variable that sets its port: NAME, or NAME=VALUE with PortPlaceholder in the value.
+	PortEnv map[string]string `json:"-"`
 	// Objects is the YAML to apply. Notes holds remarks for the user.
 	Objects string   `json:"objects"`
 	Notes   []string `json:"notes"`
+}
+
+// PortPlaceholder stands for the port's number in a value of Colocation.PortEnv.
+const PortPlaceholder = "{port}"
+
+var portEnvForm = regexp.MustCompile(`^[A-Za-z_][\w.-]*(=.*\{port\}.*)?$`)
+
+// setPortEnv fills c.PortEnv from the values of --port-env.
+func (c *Colocation) setPortEnv(flags []string) error {
+	var services []string
+	for _, s := range c.Steps {
+		services = append(services, strings.Split(s.URL.Hostname(), ".")[0])
+	}
+	c.PortEnv = make(map[string]string)
+	for _, flag := range flags {
+		service, variable, _ := strings.Cut(flag, "=")
+		if !portEnvForm.MatchString(variable) {
+			return usagef("--port-env is %q: want SERVICE=VARIABLE, or a value with {port} as in resize=LISTEN_ADDRESS=:{port}", flag)
+		}
+		if !slices.Contains(services, service) {
+			return usagef("--port-env names %q: want the Service of a step, one of %s", service, strings.Join(services, ", "))
+		}
+		c.PortEnv[service] = variable
+	}
+	return nil
+}
+
+// colocateFlags are the flags of "sidestep colocate".
+type colocateFlags struct {
+	all     bool
+	portEnv []string
 }
 
 // ColocatedStep is a step to be moved into the shared pod.
@@ -34,9 +70,11 @@ type ColocatedStep struct {
 	URL  *url.URL
 }
 
-// Note appends a remark for the user to c.Notes.
+// Note appends a remark for the user to c.Notes, unless it is there already.
 func (c *Colocation) Note(format string, v ...any) {
-	c.Notes = append(c.Notes, fmt.Sprintf(format, v...))
+	if note := fmt.Sprintf(format, v...); !slices.Contains(c.Notes, note) {
+		c.Notes = append(c.Notes, note)
+	}
 }
 
 // LeaveOut adds a remark that tells the user why a step is not moved into the shared pod.
@@ -58,12 +96,14 @@ func ObjectName(name string) string {
 }
 
 func (a *app) colocateCommand() *cobra.Command {
-	return &cobra.Command{
+	var flags colocateFlags
+	c := &cobra.Command{
 		Use:   "colocate FLOW [STEP...]",
 		Short: "Print the objects that run a flow's steps in one pod",
 		Long: "Prints the objects that run all steps of a flow, or those named, in one pod:\n" +
 			"for \"kubectl apply -f -\", for Git, or for the files of a standalone dispatcher.\n" +
-			"It changes nothing. Steps that cannot share the pod are named, with the reason.",
+			"It changes nothing. Steps that cannot share the pod are named, with the reason.\n" +
+			"For Deployments, run it twice: it prints their Services once the pods are ready.",
 		ValidArgsFunction: func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 			return a.completeSteps(c, args[:min(1, len(args))], word)
 		},
@@ -75,13 +115,16 @@ func (a *app) colocateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.colocate(c.Context(), f, args[0], args[1:])
+			return a.colocate(c.Context(), f, args[0], args[1:], flags)
 		},
 	}
+	c.Flags().BoolVar(&flags.all, "all", false, "print the Services before the pods are ready, as for Git")
+	c.Flags().StringArrayVar(&flags.portEnv, "port-env", nil, "`SERVICE=VARIABLE` that sets a step's port; add =:{port} for an address")
+	return c
 }
 
 // colocate prints the objects for the named steps of a flow, or for all its steps.
-func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []string) error {
+func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []string, flags colocateFlags) error {
 	choice := f.choice()
 	if err := a.chosen(ctx, f, []string{flow}, &choice); err != nil {
 		return err
@@ -94,9 +137,15 @@ func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []strin
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s %w", flow, err)
+	case f.Colocate == nil && len(flags.portEnv) > 0:
+		return usagef("--port-env needs a cluster: local processes keep their ports")
 	case f.Colocate == nil:
 		err = colocateHere(ctx, f, c)
 	default:
+		if err := c.setPortEnv(flags.portEnv); err != nil {
+			return err
+		}
+		c.All = flags.all
 		err = f.Colocate(ctx, c)
 	}
 	if err == nil && a.asJSON() {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -54,9 +56,15 @@ func localPod(one *advice) (string, error) {
 			return "", fmt.Errorf("%s is not on this machine", one.Steps[i])
 		}
 		ports = append(ports, u.Port())
-		fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", service, u.Port())
+		fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", yamlName(service), u.Port())
 	}
 	return localPodText(namespace, name, strings.Join(ports, ","), steps.String()), nil
+}
+
+// yamlName quotes an object's name if YAML would not read it as text, as with no and 123.
+func yamlName(name any) string {
+	text, _ := yaml.Marshal(fmt.Sprint(name)) // a string cannot fail
+	return strings.TrimSpace(string(text))
 }
 
 func isHere(u *url.URL) bool {
@@ -71,11 +79,19 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 		return err
 	}
 	names, apart := make(map[string]any), make(map[string]string) // both keyed by the host of a step's address
+	owners := make(map[string]any)                                // like names, for all namespaces
 	for _, o := range objects {
 		meta, _ := o["metadata"].(map[string]any)
 		said, _ := meta["annotations"].(map[string]any)
 		first, _, several := strings.Cut(fmt.Sprint(said["sidestep.dev/address"]), ",")
-		if u, err := url.Parse(strings.TrimSpace(first)); err == nil && cmp.Or[any](meta["namespace"], "default") == c.Namespace {
+		u, err := url.Parse(strings.TrimSpace(first))
+		if err != nil {
+			continue
+		}
+		if other := owners[u.Host]; other != nil { // a dispatcher finds a step's pod by the host, so it uses no pod for this host
+			apart[u.Host] = fmt.Sprintf("the Services %s and %s have the same address; keep one, and tell its steps apart by uri", other, meta["name"])
+		}
+		if owners[u.Host] = meta["name"]; cmp.Or[any](meta["namespace"], "default") == c.Namespace {
 			names[u.Host] = meta["name"]
 			if said[sequence.ColocateAnnotation] == "false" {
 				apart[u.Host] = `it has the annotation sidestep.dev/colocate: "false"`
@@ -99,10 +115,10 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 			if own := c.Name + "-" + port; names[host] == nil || names[host] == own {
 				names[host] = own
 				fmt.Fprintf(&services, "---\napiVersion: v1\nkind: Service\nmetadata: {name: %s, namespace: %s, annotations: {sidestep.dev/address: %q}}\n",
-					own, c.Namespace, "http://"+host)
+					yamlName(own), yamlName(c.Namespace), "http://"+host)
 			}
 			ports = append(ports, port)
-			fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", names[host], port)
+			fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", yamlName(names[host]), port)
 		}
 	}
 	if left < 2 {
@@ -126,5 +142,5 @@ metadata: {name: %s, namespace: %s}
 spec:
   sidecar: http://%[1]s
   steps:
-%[5]s`, sidecarAddress, allow, name, namespace, steps)
+%[5]s`, sidecarAddress, allow, yamlName(name), yamlName(namespace), steps)
 }

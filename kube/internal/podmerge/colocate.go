@@ -3,16 +3,20 @@ package podmerge
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	strictjson "sigs.k8s.io/json"
 	"sigs.k8s.io/yaml"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
@@ -51,6 +55,7 @@ func Colocate(ctx context.Context, client *apiclient.Client, of *command.Colocat
 			all = append(all, m)
 		}
 	}
+	c.retargetSpread(all)
 	group := largestGroup(all)
 	for _, m := range all {
 		if !slices.Contains(group, m) {
@@ -94,16 +99,46 @@ func (c colocation) get(ctx context.Context, api, plural, name string, v any) er
 	return err
 }
 
+// list reads all objects of a kind in the flow's namespace. A cluster that lacks the kind has none.
+func (c colocation) list(ctx context.Context, api, plural string, v any) error {
+	return unlessAbsent(c.get(ctx, api, plural, "", v))
+}
+
+// unlessAbsent returns an error of get, unless it means "not found".
+func unlessAbsent(err error) error {
+	if errors.As(err, new(unfit)) {
+		return nil
+	}
+	return err
+}
+
+// strict is a decoded object, with the paths of the fields in its spec that T lacks. A newer cluster may have such fields.
+type strict[T any] struct {
+	object  T
+	unknown []string
+}
+
+func (s *strict[T]) UnmarshalJSON(text []byte) error {
+	problems, err := strictjson.UnmarshalStrict(text, new(T), strictjson.DisallowUnknownFields)
+	for _, p := range problems {
+		if field, ok := errors.AsType[strictjson.FieldError](p); ok && strings.HasPrefix(field.FieldPath(), "spec.") {
+			s.unknown = append(s.unknown, field.FieldPath())
+		}
+	}
+	return cmp.Or(err, json.Unmarshal(text, &s.object))
+}
+
 // read finds the workload behind a step's address.
 func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	host := strings.Split(u.Hostname(), ".")
 	if len(host) < 2 || host[1] != c.Namespace || len(host) > 2 && host[2] != "svc" {
 		return nil, unfit("it is no Service of the namespace " + c.Namespace)
 	}
-	m := new(member)
-	if err := c.get(ctx, "/api/v1", "services", host[0], &m.service); err != nil {
+	var service strict[corev1.Service]
+	if err := c.get(ctx, "/api/v1", "services", host[0], &service); err != nil {
 		return nil, err
 	}
+	m := &member{workload: workload{service: service.object}, unknown: service.unknown}
 	read := c.readDeployment
 	if m.service.Labels[sequence.RouteLabel] != "" {
 		read = c.readRevision
@@ -111,15 +146,41 @@ func (c colocation) read(ctx context.Context, u *url.URL) (*member, error) {
 	switch err := read(ctx, m, u); {
 	case err != nil:
 		return nil, err
-	case cmp.Or(m.service.Annotations[sequence.ColocateAnnotation], "true") != "true":
-		return nil, unfit("it has the annotation sidestep.dev/colocate: \"false\"")
-	case m.pod.Spec.HostNetwork:
-		return nil, unfit("it is on the network of its host")
+	case m.staysAlone() != "":
+		return nil, unfit(m.staysAlone())
 	case len(m.pod.Spec.Containers) != 1 || slices.ContainsFunc(m.pod.Spec.InitContainers, func(c corev1.Container) bool { return c.RestartPolicy != nil }):
 		return nil, unfit("its pods have several containers already, which may rely on each other's ports")
 	}
 	return m, nil
 }
+
+// staysAlone returns the reason why the step can share a pod with no other step, or "".
+func (m *member) staysAlone() string {
+	pod, fixed := &m.pod.Spec, m.deployment != nil && m.scaler == nil
+	recreates := m.deployment != nil && m.deployment.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
+	keepsData := slices.ContainsFunc(pod.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && !v.PersistentVolumeClaim.ReadOnly || v.NFS != nil && !v.NFS.ReadOnly || v.ISCSI != nil || v.FC != nil || v.HostPath != nil
+	})
+	switch {
+	case cmp.Or(m.service.Annotations[sequence.ColocateAnnotation], "true") != "true":
+		return `it has the annotation sidestep.dev/colocate: "false"`
+	case pod.HostNetwork:
+		return "it is on the network of its host"
+	case pod.ShareProcessNamespace != nil && *pod.ShareProcessNamespace:
+		return "with shareProcessNamespace, the steps could read each other's secrets"
+	case pod.Resources != nil || len(pod.ResourceClaims) > 0:
+		return "its resources are set for the whole pod, so it would have to share them"
+	case fixed && m.least == 0:
+		return "it is scaled to zero"
+	case (fixed && m.least == 1 || m.most == 1) && (recreates || keepsData): // even one shared pod would run beside the step's own pod
+		return "it is a single replica with the strategy Recreate or a persistent volume, so it must not run twice"
+	}
+	return ""
+}
+
+// grantsRights matches the keys of well-known labels and annotations that give a whole pod an identity, secrets or a network.
+var grantsRights = regexp.MustCompile(`^((vault|consul)\.hashicorp\.com|vault\.security\.banzaicloud\.io|(iam|eks)\.amazonaws\.com|` +
+	`azure\.workload\.identity|k8s\.v1\.cni\.cncf\.io|dapr\.io|spiffe\.io)/|^aadpodidbinding$|^(sidecar\.istio|linkerd)\.io/inject$`)
 
 // largestGroup looks for the largest group of steps that can share a pod. It starts from one step, and adds every later step that fits. The
 // first step might be incompatible with all others, so it repeats the search from each step.
@@ -145,13 +206,17 @@ func (m *member) misfit(group []*member) string {
 	}
 	for _, o := range group {
 		other := o.service.Name
-		switch fields := differences(m.pod.Spec, o.pod.Spec); {
+		keys := append(differentKeys(m.pod.Annotations, o.pod.Annotations), differentKeys(m.pod.Labels, o.pod.Labels)...)
+		right := slices.IndexFunc(keys, grantsRights.MatchString)
+		switch fields := differences(podWide(m.pod.Spec), podWide(o.pod.Spec)); {
 		case (m.deployment == nil) != (o.deployment == nil):
 			return "of it and " + other + " only one is a Knative Service"
 		case m.service.Name == other || m.deployment != nil && m.deployment.Name == o.deployment.Name:
 			return "it has the pods of " + other
 		case fields != "":
 			return "it differs from " + other + " in " + fields
+		case right >= 0:
+			return "it differs from " + other + " in " + keys[right] + ", which gives rights to the whole pod"
 		case m.most > 0 && o.least > m.most || o.most > 0 && m.least > o.most:
 			return "no number of pods is within its scale bounds and those of " + other
 		case slices.ContainsFunc(m.otherPorts(), func(p int32) bool { return slices.Contains(o.otherPorts(), p) }):

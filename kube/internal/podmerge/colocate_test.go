@@ -19,6 +19,12 @@ import (
 // notes or in the printed objects (as JSON without quotes). A text that begins with "!" must not appear.
 func colocated(t *testing.T, objects map[string]string, dryRun int, steps string, want ...string) {
 	t.Helper()
+	colocatedWith(t, &command.Colocation{All: true}, objects, dryRun, steps, want...)
+}
+
+// colocatedWith is like colocated, with the flags in c. It returns the text that it has searched.
+func colocatedWith(t *testing.T, c *command.Colocation, objects map[string]string, dryRun int, steps string, want ...string) string {
+	t.Helper()
 	objects["pods"] = "items: [{spec: {containers: [{env: [{name: SIDECAR_IMAGE, value: the/sidecar}]}]}}]"
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, path, _ := strings.Cut(r.URL.Path, "/shop/")
@@ -38,7 +44,7 @@ func colocated(t *testing.T, objects map[string]string, dryRun int, steps string
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &command.Colocation{Namespace: "shop", Name: "one"}
+	c.Namespace, c.Name = "shop", "one"
 	for s := range strings.FieldsSeq(steps) {
 		c.Steps = append(c.Steps, command.ColocatedStep{Name: s, URL: &url.URL{Scheme: "http", Host: s + ".shop.svc"}})
 	}
@@ -53,6 +59,7 @@ func colocated(t *testing.T, objects map[string]string, dryRun int, steps string
 			t.Errorf("want %s in\n%s", w, got)
 		}
 	}
+	return got
 }
 
 const stepPod = `volumes: [{name: data, secret: {secretName: NAME}}], containers: [{name: app, image: NAME, env: [{name: WHO, value: NAME}],
@@ -78,12 +85,12 @@ func TestColocate_MergesKnativeServices(t *testing.T) {
 	}
 	objects["routes/split"] = strings.Replace(objects["routes/split"], "100", "90", 1)
 	colocated(t, objects, http.StatusBadRequest, "admin a gpu b a few split far.away",
-		"stands-in-for:a/a-1/u-a/9101,b/b-1/u-b/9102}", "kind:ConfigMap", "image:the/sidecar", "--claims=", "visibility:cluster-local", "!creator", "!status",
+		"stands-in-for:a/a-1/u-a/8080,b/b-1/u-b/9102}", "kind:ConfigMap", "image:the/sidecar", "--claims=", "visibility:cluster-local", "!creator", "!status",
 		"{env:[{name:PORT,value:9102},{name:WHO,value:b}],image:b@sha,name:b,resources:{limits:{cpu:2}},volumeMounts:[{mountPath:/data,name:b--data},{mountPath:/sidestep/claims",
-		"{name:b--data,secret:{secretName:b}}", "containerConcurrency:4", "timeoutSeconds:40", "min-scale:2", "max-scale:7",
-		"--ready=9101/up", "The sidecar checks readiness", "variable PORT", "admin is left out: it differs from a in serviceAccountName",
+		"{name:b--data,secret:{secretName:b}}", "containerConcurrency:8", "--concurrency=8080=4", "timeoutSeconds:40", "min-scale:2", "max-scale:7",
+		"--ready=8080/up", "The sidecar checks readiness", "variable PORT", "admin is left out: it differs from a in serviceAccountName",
 		"gpu is left out: it differs from a in nodeSelector", "few is left out: no number of pods", "split is left out: no revision", "far.away is left out")
-	colocated(t, objects, http.StatusConflict, "a b", "livenessProbe:{tcpSocket:{port:9102}}", "{path:/up,port:9101}", "!left out")
+	colocated(t, objects, http.StatusConflict, "a b", "livenessProbe:{tcpSocket:{port:9102}}", "{path:/up,port:8080}", "!left out")
 	colocated(t, objects, 0, "a gpu", "no two of these steps", "!kind")
 	objects["services/one"] = "metadata: {name: one}"
 	colocated(t, objects, 0, "a b", "somebody else's", "!kind")
@@ -97,7 +104,7 @@ func TestColocate_MergesDeployments(t *testing.T) {
 		objects["services/"+name] = named("{metadata: {name: NAME}, spec: {clusterIP: 10.0.0.1, selector: {app: NAME}, ports: [{port: 80, targetPort: http1}]}}")
 		objects["deployments"] += named("\n- {metadata: {name: NAME}, spec: {replicas: 3, template: {metadata: {labels: {app: NAME, team: x}}, spec: {" + stepPod + "}}}}")
 	}
-	colocated(t, objects, 0, "a b", "replicas:3", "labels:{app:one,sidestep.dev/colocated:one,sidestep.dev/inject:true,team:x}", "ports:9101,9102", "claims:1Gi",
+	colocated(t, objects, 0, "a b", "replicas:3", "labels:{app:one,sidestep.dev/colocated:one,sidestep.dev/inject:true,team:x}", "ports:8080,9102", "claims:1Gi",
 		"livenessProbe:{tcpSocket:{port:9102}}", "{name:b,namespace:shop},spec:{ports:[{port:80,targetPort:9102}],selector:{app:one}}")
 	objects["horizontalpodautoscalers"] = "items: [{spec: {scaleTargetRef: {kind: Deployment, name: b}, maxReplicas: 9, metrics: [{resource: {name: cpu}}]}}]"
 	colocated(t, objects, 0, "a b", "!replicas", "minReplicas:3", "maxReplicas:9", "containerResource:{container:b,name:cpu")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -52,12 +53,69 @@ type revision struct {
 	Metadata metav1.ObjectMeta `json:"metadata"`
 	Spec     struct {
 		corev1.PodSpec
-		ContainerConcurrency int64 `json:"containerConcurrency"`
-		TimeoutSeconds       int64 `json:"timeoutSeconds,omitempty"`
+		revisionLimits
 	} `json:"spec"`
 	Status struct {
 		ContainerStatuses, InitContainerStatuses []struct{ ImageDigest string }
 	} `json:"status,omitzero"`
+}
+
+// revisionLimits are the limits that Serving applies to a whole pod. Zero means none.
+type revisionLimits struct {
+	ContainerConcurrency        int64 `json:"containerConcurrency"`
+	TimeoutSeconds              int64 `json:"timeoutSeconds,omitempty"`
+	ResponseStartTimeoutSeconds int64 `json:"responseStartTimeoutSeconds,omitempty"`
+	IdleTimeoutSeconds          int64 `json:"idleTimeoutSeconds,omitempty"`
+}
+
+// maxConcurrency is the highest containerConcurrency that Serving accepts by default.
+const maxConcurrency = 1000
+
+// mergeLimits returns the steps' longest timeouts, and the sum of their concurrency, so that all steps can work at the same time.
+func (c colocation) mergeLimits(group []*member) revisionLimits {
+	looser := func(a, b int64) int64 {
+		if a == 0 || b == 0 {
+			return 0
+		}
+		return max(a, b)
+	}
+	all, sum := group[0].limits, int64(0)
+	for _, m := range group {
+		all = revisionLimits{
+			max(all.ContainerConcurrency, m.limits.ContainerConcurrency), max(all.TimeoutSeconds, m.limits.TimeoutSeconds),
+			looser(all.ResponseStartTimeoutSeconds, m.limits.ResponseStartTimeoutSeconds), looser(all.IdleTimeoutSeconds, m.limits.IdleTimeoutSeconds),
+		}
+	}
+	for _, m := range group {
+		// A step without a limit counts as the highest limit. If the pod had none, Serving would add no pods for the limited steps.
+		sum += cmp.Or(m.limits.ContainerConcurrency, all.ContainerConcurrency)
+		timeouts := m.limits
+		timeouts.ContainerConcurrency = all.ContainerConcurrency
+		if fields := differences(timeouts, all); fields != "" {
+			c.Note("%s gets another step's longer %s: limit its calls with the flow's delivery.timeout.", m.service.Name, fields)
+		}
+	}
+	if all.ContainerConcurrency = min(sum, max(maxConcurrency, all.ContainerConcurrency)); sum > 0 {
+		c.Note("A pod takes %d events at a time for all steps together, and no step more than its own containerConcurrency. "+
+			"If the steps together take longer than dispatch.checkpointAfter (1s), the flow needs more pods or gets slower: raise that setting.", all.ContainerConcurrency)
+	}
+	return all
+}
+
+// keepOneAutoscaler replaces the merged autoscaling annotations with those of the first step that has a class, metric or target. A target
+// has the unit of its metric, so a mix would be wrong for every step.
+func keepOneAutoscaler(group []*member, merged map[string]string) {
+	for _, m := range group {
+		if own := m.pod.Annotations; cmp.Or(own[autoscaling+"class"], own[autoscaling+"metric"], own[autoscaling+"target"]) != "" {
+			maps.DeleteFunc(merged, func(key, _ string) bool { return strings.HasPrefix(key, autoscaling) })
+			for key, value := range own {
+				if strings.HasPrefix(key, autoscaling) {
+					merged[key] = value
+				}
+			}
+			return
+		}
+	}
 }
 
 // readRevision fills in the step m from the Knative revision that gets all of the step's traffic. That need not be the latest revision.
@@ -87,10 +145,11 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 	if m.origin.Revision == "" {
 		return unfit("no revision has all its traffic")
 	}
-	var r revision
-	if err := c.get(ctx, servingAPI, "revisions", m.origin.Revision, &r); err != nil {
+	var read strict[revision]
+	if err := c.get(ctx, servingAPI, "revisions", m.origin.Revision, &read); err != nil {
 		return err
 	}
+	r := read.object
 	// Pin images to their digests, because a tag may have moved since Serving resolved it.
 	pin := func(all []corev1.Container, resolved []struct{ ImageDigest string }) {
 		for i := range min(len(all), len(resolved)) {
@@ -117,7 +176,7 @@ func (c colocation) readRevision(ctx context.Context, m *member, u *url.URL) err
 		return n
 	}
 	m.least, m.most = bound("min-scale", "minScale"), bound("max-scale", "maxScale")
-	m.pod, m.concurrency, m.timeout = corev1.PodTemplateSpec{ObjectMeta: r.Metadata, Spec: r.Spec.PodSpec}, r.Spec.ContainerConcurrency, r.Spec.TimeoutSeconds
+	m.pod, m.limits, m.unknown = corev1.PodTemplateSpec{ObjectMeta: r.Metadata, Spec: r.Spec.PodSpec}, r.Spec.revisionLimits, read.unknown
 	return nil
 }
 
@@ -128,7 +187,7 @@ func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.Po
 		return nil, err
 	}
 	r := &revision{Metadata: pod.ObjectMeta}
-	r.Spec.PodSpec = pod.Spec
+	r.Spec.PodSpec, r.Spec.revisionLimits = pod.Spec, c.mergeLimits(group)
 	r.Spec.Containers, r.Spec.Volumes = append(added.Containers, pod.Spec.Containers...), append(added.Volumes, pod.Spec.Volumes...)
 	sidecar, steps := &r.Spec.Containers[0], r.Spec.Containers[1:]
 	if sidecar.Image, err = c.sidecarImage(ctx); err != nil {
@@ -138,13 +197,16 @@ func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.Po
 		sidecar.SecurityContext.RunAsUser = new(int64(65532))
 	}
 	var origins, ports []string
-	var least, most int64
+	least, most := c.scaleBounds(group)
 	for i, m := range group {
 		m.origin.Port = uint16(m.newPort)
 		origins, ports = append(origins, m.origin.String()), append(ports, fmt.Sprint(m.newPort))
 		steps[i].VolumeMounts = append(steps[i].VolumeMounts, sidecar.VolumeMounts[0])
-		r.Spec.ContainerConcurrency, r.Spec.TimeoutSeconds = tighter(r.Spec.ContainerConcurrency, m.concurrency), max(r.Spec.TimeoutSeconds, m.timeout)
-		if least, most = max(least, m.least), tighter(most, m.most); m.least > 0 {
+		r.Metadata.Labels[standin.StepLabel+m.service.Name] = c.Name
+		if n := m.limits.ContainerConcurrency; n > 0 {
+			sidecar.Args = append(sidecar.Args, fmt.Sprintf("--concurrency=%d=%d", m.newPort, n))
+		}
+		if m.least > 0 {
 			c.Note("%s keeps idle pods of its own, as its min-scale is %d.", m.service.Name, m.least)
 		}
 	}
@@ -166,8 +228,24 @@ func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.Po
 		}
 		sidecar.Args = append(sidecar.Args, "--ready="+port)
 	}
+	c.checkPolicies(ctx, group, pod)
+	c.noteReadiness(ctx)
 	c.Note("Run this again when a step has a new revision. To undo it:\n  kubectl -n %s delete ksvc %s", c.Namespace, c.Name)
 	return []manifest{{"v1", "ConfigMap", metav1.ObjectMeta{Namespace: c.Namespace, Name: "sidestep-trust"}, nil}, service}, nil
+}
+
+// noteReadiness passes on Serving's reason why the stand-in from an earlier run is not ready.
+func (c colocation) noteReadiness(ctx context.Context) {
+	var there struct {
+		Status struct{ Conditions []metav1.Condition }
+	}
+	if c.get(ctx, servingAPI, "services", c.Name, &there) == nil {
+		for _, s := range there.Status.Conditions {
+			if s.Type == "ConfigurationsReady" && s.Status != metav1.ConditionTrue {
+				c.Note("%s has not started: %.300s", c.Name, cmp.Or(s.Message, s.Reason, "its pods are not ready yet."))
+			}
+		}
+	}
 }
 
 // readyPath returns the probe's URL path if it is an HTTP GET to the given port, without TLS or headers. Otherwise it returns "".

@@ -22,12 +22,14 @@ type member struct {
 	workload
 	pod              corev1.PodTemplateSpec // has one container
 	oldPort, newPort int32
-	least, most      int64 // scale bounds; 0 for none
+	portEnv          string   // the variable that sets the port, in the form of Colocation.PortEnv; "" if unknown
+	least, most      int64    // scale bounds; 0 for none
+	unknown          []string // paths of the fields that this build cannot copy
 
 	scaler *autoscalingv2.HorizontalPodAutoscalerSpec // the Deployment's autoscaler, if any
 
-	origin               standin.Step // set only for a Knative Service, like the fields below
-	concurrency, timeout int64
+	origin standin.Step // set only for a Knative Service, like the fields below
+	limits revisionLimits
 }
 
 // otherPorts returns the step's ports that do not receive events, such as a metrics port. They keep their numbers in the shared pod.
@@ -42,12 +44,7 @@ func (m *member) otherPorts() (all []int32) {
 
 // moved returns a port's number in the shared pod. It resolves port names, because two steps may use the same name.
 func (m *member) moved(port intstr.IntOrString) intstr.IntOrString {
-	n := port.IntVal
-	for _, p := range m.pod.Spec.Containers[0].Ports {
-		if p.Name != "" && p.Name == port.StrVal {
-			n = p.ContainerPort
-		}
-	}
+	n := cmp.Or(port.IntVal, namedPort(&m.pod.Spec, port.StrVal))
 	if n == 0 || n == m.oldPort {
 		n = m.newPort
 	}
@@ -61,10 +58,10 @@ func podWide(s corev1.PodSpec) corev1.PodSpec {
 	return s
 }
 
-// differences names the pod-wide fields in which two pods differ, such as serviceAccountName and nodeSelector.
-func differences(a, b corev1.PodSpec) string {
+// differences names the fields in which two structs of the API differ, such as serviceAccountName and nodeSelector.
+func differences[T any](a, b T) string {
 	var names []string
-	x, y := reflect.ValueOf(podWide(a)), reflect.ValueOf(podWide(b))
+	x, y := reflect.ValueOf(a), reflect.ValueOf(b)
 	for i := range x.NumField() {
 		if !equality.Semantic.DeepEqual(x.Field(i).Interface(), y.Field(i).Interface()) {
 			name, _, _ := strings.Cut(x.Type().Field(i).Tag.Get("json"), ",")
@@ -77,23 +74,72 @@ func differences(a, b corev1.PodSpec) string {
 // tighter returns the lower of two limits, where 0 is no limit.
 func tighter(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
-// merge returns a pod with one container for each of the given steps, in order. It assigns each step a unique port (newPort).
-func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
+// scrapePort is the annotation that tells Prometheus which port of a pod to scrape.
+const scrapePort = "prometheus.io/port"
+
+// mergeSettings returns a pod without containers that has the steps' pod-wide settings and annotations. It names what changes for a step.
+func (c colocation) mergeSettings(group []*member) *corev1.PodTemplateSpec {
 	pod := &corev1.PodTemplateSpec{Spec: podWide(group[0].pod.Spec)}
 	pod.Labels, pod.Annotations = make(map[string]string), make(map[string]string)
-	var ports []string
-	port := int32(9100)
-	for _, m := range group {
-		for port++; slices.ContainsFunc(group, func(o *member) bool { return slices.Contains(o.otherPorts(), port) }); {
-			port++
+	for _, m := range slices.Backward(group) { // the first step's values win
+		maps.Copy(pod.Annotations, usersOwn(m.pod.Annotations))
+		if m.pod.Annotations[scrapePort] == fmt.Sprint(m.oldPort) {
+			pod.Annotations[scrapePort] = fmt.Sprint(m.newPort)
 		}
-		m.newPort, ports = port, append(ports, fmt.Sprintf("%s on %d", m.service.Name, port))
+		if grace, was := m.pod.Spec.TerminationGracePeriodSeconds, pod.Spec.TerminationGracePeriodSeconds; was == nil || grace != nil && *grace > *was {
+			pod.Spec.TerminationGracePeriodSeconds = grace
+		}
+	}
+	keepOneAutoscaler(group, pod.Annotations)
+	for _, m := range group {
+		if keys := differentKeys(usersOwn(m.pod.Annotations), pod.Annotations); len(keys) > 0 {
+			c.Note("The shared pods differ from those of %s in the annotations %s.", m.service.Name, strings.Join(keys, ", "))
+		}
+		for _, key := range slices.Sorted(maps.Keys(m.pod.Annotations)) {
+			if m.newPort != m.oldPort && strings.Contains(pod.Annotations[key], fmt.Sprint(m.oldPort)) {
+				c.Note("The annotation %s names port %d, so it no longer covers %s, which moves to %d.", key, m.oldPort, m.service.Name, m.newPort)
+			}
+		}
+		if len(m.unknown) > 0 {
+			c.Note("%s loses fields that this build does not know; add them by hand: %s.", m.service.Name, strings.Join(m.unknown, ", "))
+		}
+	}
+	return pod
+}
+
+// differentKeys returns the sorted keys whose values differ.
+func differentKeys(a, b map[string]string) []string {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(keys)
+	return slices.DeleteFunc(slices.Compact(keys), func(key string) bool { return a[key] == b[key] })
+}
+
+// scaleBounds returns the tightest bounds of all steps, and names the steps whose number of pods changes.
+func (c colocation) scaleBounds(group []*member) (least, most int64) {
+	for _, m := range group {
+		least, most = max(least, m.least), tighter(most, m.most)
+	}
+	for _, m := range group {
+		if m.least != least {
+			c.Note("%s now runs in at least %d pods, as another step does.", m.service.Name, least)
+		}
+		if m.most != most {
+			c.Note("%s now scales to at most %d pods, as another step does.", m.service.Name, most)
+		}
+	}
+	return least, most
+}
+
+// merge returns a pod with one container for each of the given steps, in order. It assigns each step a unique port (newPort).
+func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
+	c.assignPorts(group)
+	pod := c.mergeSettings(group)
+	for i, m := range group {
 		m.moveInto(&pod.Spec)
-		for _, key := range slices.Sorted(maps.Keys(usersOwn(m.pod.Annotations))) {
-			if was, set := pod.Annotations[key]; !set {
-				pod.Annotations[key] = m.pod.Annotations[key]
-			} else if was != m.pod.Annotations[key] {
-				c.Note("The pods have %s: %.60q, unlike those of %s.", key, was, m.service.Name)
+		for j, p := range pod.Spec.Containers[i].Ports {
+			if p.Name != "" && namedPort(&pod.Spec, p.Name) != p.ContainerPort {
+				pod.Spec.Containers[i].Ports[j].Name = ""
+				c.Note("Port %d of %s loses its name %s, which another step has: scrape it by its number or Service.", p.ContainerPort, m.service.Name, p.Name)
 			}
 		}
 		maps.Copy(pod.Labels, usersOwn(m.pod.Labels))
@@ -101,11 +147,10 @@ func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
 	for _, key := range slices.Sorted(maps.Keys(pod.Labels)) {
 		if slices.ContainsFunc(group, func(m *member) bool { return m.pod.Labels[key] != pod.Labels[key] }) {
 			delete(pod.Labels, key)
-			c.Note("The steps differ in the label %s: see that your policies also select %s=%s.", key, colocatedLabel, c.Name)
+			c.Note("The steps differ in the label %s: see that your policies and monitors also select %s=%s.", key, colocatedLabel, c.Name)
 		}
 	}
 	pod.Labels[colocatedLabel] = c.Name
-	c.Note("Each step must listen on the port in its variable PORT: %s.", strings.Join(ports, ", "))
 	return pod
 }
 
@@ -159,38 +204,6 @@ func (m *member) moveInto(pod *corev1.PodSpec) {
 	for _, s := range from.ImagePullSecrets {
 		if !slices.Contains(pod.ImagePullSecrets, s) {
 			pod.ImagePullSecrets = append(pod.ImagePullSecrets, s)
-		}
-	}
-	if grace, was := from.TerminationGracePeriodSeconds, pod.TerminationGracePeriodSeconds; was == nil || grace != nil && *grace > *was {
-		pod.TerminationGracePeriodSeconds = grace
-	}
-}
-
-// movePort makes c, a copy of the step's container, use m.newPort in its PORT variable, ports, probes and lifecycle hooks.
-func (m *member) movePort(c *corev1.Container) {
-	// PORT comes first, so that other variables can refer to it.
-	c.Env = slices.DeleteFunc(c.Env, func(v corev1.EnvVar) bool { return v.Name == "PORT" })
-	c.Env = slices.Insert(c.Env, 0, corev1.EnvVar{Name: "PORT", Value: fmt.Sprint(m.newPort)})
-	for i, p := range c.Ports {
-		if p.ContainerPort == m.oldPort {
-			c.Ports[i].Name, c.Ports[i].ContainerPort = "", m.newPort
-		}
-	}
-	for _, p := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe, c.StartupProbe} {
-		switch {
-		case p == nil:
-		case p.HTTPGet != nil:
-			p.HTTPGet.Port = m.moved(p.HTTPGet.Port)
-		case p.TCPSocket != nil:
-			p.TCPSocket.Port = m.moved(p.TCPSocket.Port)
-		case p.GRPC != nil:
-			p.GRPC.Port = m.moved(intstr.FromInt32(p.GRPC.Port)).IntVal
-		}
-	}
-	hooks := cmp.Or(c.Lifecycle, new(corev1.Lifecycle))
-	for _, h := range []*corev1.LifecycleHandler{hooks.PostStart, hooks.PreStop} {
-		if h != nil && h.HTTPGet != nil {
-			h.HTTPGet.Port = m.moved(h.HTTPGet.Port)
 		}
 	}
 }

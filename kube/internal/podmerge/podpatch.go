@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"reflect"
 	"slices"
 	"strconv"
@@ -36,52 +34,32 @@ type workload struct {
 
 // Together implements command.Fleet.Together. It returns a script that moves the Services' containers into one pod, and does not
 // modify the cluster itself.
-func Together(ctx context.Context, c *apiclient.Client, services []string) (string, error) {
+func Together(ctx context.Context, client *apiclient.Client, services []string) (string, error) {
 	namespace, _, _ := strings.Cut(services[0], "/")
-	var all appsv1.DeploymentList
-	if err := c.Call(ctx, http.MethodGet, "/apis/apps/v1/namespaces/"+url.PathEscape(namespace)+"/deployments", nil, &all); err != nil {
-		return "", fmt.Errorf("list the Deployments: %w", err)
-	}
-	homes := make([]workload, len(services))
+	c := colocation{Client: client, Colocation: &command.Colocation{Namespace: namespace}}
+	homes := make([]*member, len(services))
 	for i, of := range services {
 		in, name, _ := strings.Cut(of, "/")
 		if in != namespace {
 			return "", fmt.Errorf("%s and %s are in two namespaces", services[0], of)
 		}
-		h := &homes[i]
-		if err := c.Call(ctx, http.MethodGet, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/services/"+url.PathEscape(name), nil, &h.service); err != nil {
+		h := new(member)
+		if err := c.get(ctx, "/api/v1", "services", name, &h.service); err != nil {
 			return "", fmt.Errorf("get Service %s: %w", name, err)
 		}
 		if h.service.Labels[sequence.RouteLabel] != "" {
 			return "", command.ErrKnative
 		}
-		if err := h.find(all.Items); err != nil {
+		if err := c.findDeployment(ctx, h); err != nil {
 			return "", err
 		}
-	}
-	return move(namespace, homes)
-}
-
-// find sets h.deployment to the Deployment whose pods the Service selects. It fails unless there is exactly one.
-func (h *workload) find(all []appsv1.Deployment) error {
-	for i := range all {
-		labels := all[i].Spec.Template.Labels
-		selected := len(h.service.Spec.Selector) > 0
-		for key, value := range h.service.Spec.Selector {
-			selected = selected && labels[key] == value
+		port, err := h.port()
+		if err != nil {
+			return "", err
 		}
-		switch {
-		case !selected:
-		case h.deployment != nil:
-			return fmt.Errorf("the Service %s selects the pods of two Deployments, %s and %s", h.service.Name, h.deployment.Name, all[i].Name)
-		default:
-			h.deployment = &all[i]
-		}
+		homes[i], h.oldPort, h.newPort = h, port, port
 	}
-	if h.deployment == nil {
-		return fmt.Errorf("the Service %s selects the pods of no Deployment", h.service.Name)
-	}
-	return nil
+	return c.move(ctx, homes)
 }
 
 // port returns the container port that the Service's first port targets.
@@ -93,29 +71,35 @@ func (h *workload) port() (int32, error) {
 	if p.TargetPort.StrVal == "" {
 		return cmp.Or(p.TargetPort.IntVal, p.Port), nil
 	}
-	for _, c := range h.deployment.Spec.Template.Spec.Containers {
-		for _, of := range c.Ports {
-			if of.Name == p.TargetPort.StrVal {
-				return of.ContainerPort, nil
-			}
-		}
+	if port := namedPort(&h.deployment.Spec.Template.Spec, p.TargetPort.StrVal); port != 0 {
+		return port, nil
 	}
 	return 0, fmt.Errorf("no container of %s has the port %s of Service %s", h.deployment.Name, p.TargetPort.StrVal, h.service.Name)
 }
 
 // move returns a shell script that moves the containers of all workloads into the first workload's pods. The commands are ordered
-// so that every Service stays available.
-func move(namespace string, homes []workload) (string, error) {
+// so that every Service stays available. The rules are those of Colocate, but names and ports cannot change.
+func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
+	c.retargetSpread(homes)
 	first := homes[0].deployment
 	into := first.Spec.Template.Spec.DeepCopy()
 	var added corev1.PodSpec
-	var moved []*appsv1.Deployment
+	group := []*member{homes[0]} // one step for each Deployment
 	var clashes []error
 	for _, h := range homes[1:] {
-		if h.deployment == first || slices.Contains(moved, h.deployment) {
+		if slices.ContainsFunc(group, func(m *member) bool { return m.deployment.Name == h.deployment.Name }) {
 			continue
 		}
-		moved = append(moved, h.deployment)
+		if why := cmp.Or(h.staysAlone(), h.misfit(group)); why != "" {
+			clashes = append(clashes, fmt.Errorf("%s: %s", h.service.Name, why))
+		}
+		if slices.ContainsFunc(group, func(m *member) bool { return m.oldPort == h.oldPort }) {
+			clashes = append(clashes, fmt.Errorf(`%s: its port %d is taken; "sidestep colocate" can move it`, h.service.Name, h.oldPort))
+		}
+		if h.least != homes[0].least || h.scaler != nil || homes[0].scaler != nil {
+			c.Note("%s gets the replicas and any autoscaler of %s.", h.service.Name, first.Name)
+		}
+		group = append(group, h)
 		from := &h.deployment.Spec.Template.Spec
 		clashes = append(clashes, conflict(h.deployment.Name, from, into))
 		for _, spec := range []*corev1.PodSpec{into, &added} {
@@ -125,19 +109,32 @@ func move(namespace string, homes []workload) (string, error) {
 			spec.ImagePullSecrets = append(spec.ImagePullSecrets, from.ImagePullSecrets...)
 		}
 	}
+	moved := group[1:]
+	if why := homes[0].staysAlone(); why != "" && len(moved) > 0 {
+		clashes = append(clashes, fmt.Errorf("%s: %s", homes[0].service.Name, why))
+	}
 	if err := errors.Join(clashes...); err != nil {
 		return "", err
 	}
 	var ports []string
 	for _, h := range homes {
-		port, err := h.port()
-		if err != nil {
-			return "", err
+		if port := strconv.Itoa(int(h.oldPort)); !slices.Contains(ports, port) {
+			ports = append(ports, port)
 		}
-		ports = append(ports, strconv.Itoa(int(port)))
+	}
+	homes[0].unknown = nil // a patch leaves these fields in place
+	pod := c.mergeSettings(group)
+	pod.Annotations[portsAnnotation], added.TerminationGracePeriodSeconds = strings.Join(ports, ","), pod.Spec.TerminationGracePeriodSeconds
+	pod.Labels, pod.Spec = first.Spec.Template.Labels, *into
+	c.mergeRollouts(group)
+	if err := c.checkOtherServices(ctx, homes, pod, false); err != nil {
+		return "", err
+	}
+	if c.checkPolicies(ctx, group, pod) && len(moved) > 0 {
+		return "", fmt.Errorf("the NetworkPolicies of %s must first admit the ports %s", first.Name, pod.Annotations[portsAnnotation])
 	}
 	template := map[string]any{"metadata": map[string]any{
-		"labels": map[string]string{injectLabel: "true"}, "annotations": map[string]string{portsAnnotation: strings.Join(ports, ",")},
+		"labels": map[string]string{injectLabel: "true"}, "annotations": pod.Annotations,
 	}}
 	if len(moved) > 0 {
 		template["spec"] = parts(&added)
@@ -147,7 +144,13 @@ func move(namespace string, homes []workload) (string, error) {
 		return "", err
 	}
 	var b strings.Builder
-	kubectl := "kubectl -n " + namespace
+	for _, note := range c.Notes {
+		fmt.Fprintf(&b, "# %s\n", strings.Join(strings.Fields(note), " "))
+	}
+	if len(moved) > 0 {
+		b.WriteString("(\nset -e\n") // a failed rollout must stop the script, but not the shell into which it is pasted
+	}
+	kubectl := "kubectl -n " + c.Namespace
 	fmt.Fprintf(&b, "# 1. The pods of %s get all steps, and a sidecar that hands events from one to the next.\n", first.Name)
 	fmt.Fprintf(&b, "%s patch deployment %s --patch-file /dev/stdin <<'EOF'\n%sEOF\n%s rollout status deployment/%s\n",
 		kubectl, first.Name, text, kubectl, first.Name)
@@ -170,14 +173,14 @@ func move(namespace string, homes []workload) (string, error) {
 		fmt.Fprintf(&b, "%s patch service %s --type merge -p '%s'\n", kubectl, h.service.Name, patch)
 	}
 	b.WriteString("# 3. Their own pods are no longer needed, unless something else uses them.\n")
-	for _, d := range moved {
-		fmt.Fprintf(&b, "%s delete deployment %s\n", kubectl, d.Name)
+	for _, m := range moved {
+		fmt.Fprintf(&b, "%s delete deployment %s\n", kubectl, m.deployment.Name)
 	}
-	b.WriteString("# Change your own manifests likewise: to apply them as they are undoes this.\n")
+	b.WriteString(")\n# Change your own manifests likewise: to apply them as they are undoes this.\n")
 	return b.String(), nil
 }
 
-// parts returns a pod spec's containers, plus any init containers, volumes and image pull secrets, for use in a patch.
+// parts returns a pod spec's containers, plus any init containers, volumes, image pull secrets and grace period, for use in a patch.
 func parts(s *corev1.PodSpec) map[string]any {
 	out := map[string]any{"containers": s.Containers}
 	if len(s.InitContainers) > 0 {
@@ -189,14 +192,17 @@ func parts(s *corev1.PodSpec) map[string]any {
 	if len(s.ImagePullSecrets) > 0 {
 		out["imagePullSecrets"] = s.ImagePullSecrets
 	}
+	if s.TerminationGracePeriodSeconds != nil {
+		out["terminationGracePeriodSeconds"] = s.TerminationGracePeriodSeconds
+	}
 	return out
 }
 
 // conflict returns an error if the containers of one pod spec cannot be merged into another.
 func conflict(name string, from, into *corev1.PodSpec) error {
 	var why []string
-	for _, c := range from.Containers {
-		for _, other := range into.Containers {
+	for _, c := range slices.Concat(from.InitContainers, from.Containers) {
+		for _, other := range slices.Concat(into.InitContainers, into.Containers) {
 			if c.Name == other.Name {
 				why = append(why, fmt.Sprintf("both have a container %s", c.Name))
 			}
@@ -217,9 +223,6 @@ func conflict(name string, from, into *corev1.PodSpec) error {
 				why = append(why, fmt.Sprintf("they have two volumes %s", v.Name))
 			}
 		}
-	}
-	if cmp.Or(from.ServiceAccountName, "default") != cmp.Or(into.ServiceAccountName, "default") {
-		why = append(why, "they have two ServiceAccounts")
 	}
 	if len(why) == 0 {
 		return nil

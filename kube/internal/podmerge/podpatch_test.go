@@ -132,7 +132,12 @@ func TestItIsSaidWhyPodsDoNotFit(t *testing.T) {
 		"two volumes resize-data": func(s *shop) {
 			s.deployments.Items[1].Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "resize-data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
 		},
-		"two ServiceAccounts":             func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.ServiceAccountName = "other" },
+		"in runtimeClassName": func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.RuntimeClassName = new("gvisor") },
+		"in securityContext": func(s *shop) {
+			s.deployments.Items[1].Spec.Template.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsNonRoot: new(true)}
+		},
+		"resize: it is a single replica":  func(s *shop) { s.deployments.Items[0].Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType },
+		"in serviceAccountName":           func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.ServiceAccountName = "other" },
 		"the pods of no Deployment":       func(s *shop) { s.deployments.Items = s.deployments.Items[:1] },
 		"the pods of two Deployments":     func(s *shop) { s.services["caption"].Spec.Selector = map[string]string{"tier": "steps"} },
 		"get Service caption: not found":  func(s *shop) { delete(s.services, "caption") },

@@ -108,7 +108,9 @@ func (s *Set) index(o TableOptions) *index {
 	for key, svc := range s.services {
 		if sharing[svc.server()] > 1 {
 			svc.annotations.LimitKey = key.namespace + "/" + key.name
-			svc.annotations.OwnPods = len(svc.more) > 0 || local[key] != nil
+		}
+		if len(svc.more) > 0 || local[key] != nil {
+			svc.annotations.Service = key.namespace + "/" + key.name
 		}
 		ix.referents[key] = svc.referent(key)
 	}
@@ -249,8 +251,10 @@ func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 		}
 		return p, nil
 	}
-	if _, moved := ix.serviceAt(says, namespace); moved != nil {
-		says = moved.String()
+	var pods tables.Annotations
+	if ref, moved := ix.serviceAt(says, namespace); moved != nil {
+		named := ix.find(*ref, namespace).annotations
+		says, pods.Service, pods.LimitKey = moved.String(), named.Service, named.LimitKey
 	}
 	u, why := parseURL(says)
 	switch {
@@ -259,7 +263,7 @@ func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 	case ix.target(u, "").Channel != "":
 		return referent{}, nowhere(uriPart, "%q is a channel, which would keep the events: want a Service or the URL of a step", says)
 	}
-	return referent{address: says}, nil
+	return referent{address: says, annotations: pods}, nil
 }
 
 // target returns the destination for a URL: the channel with that address, or else the URL itself.

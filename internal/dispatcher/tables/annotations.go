@@ -24,9 +24,8 @@ type Annotations struct {
 	// PerPod limits the events in flight to each pod. PerPodIgnored means that this limit was set on a Knative Service, and has no effect.
 	PerPod        int
 	PerPodIgnored bool
-	// OwnPods is set by the caller, for a Service that shares its address with others but has its own pods. Only LimitKey tells such
-	// Services apart when pods are looked up, so Apply then copies LimitKey even if the step has no limit.
-	OwnPods bool
+	// Service is set by the caller, for a Service that lists its own pods. See egress.Target.Service.
+	Service string
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
 	// ReadEarly ("true" or "false") says whether the step may start receiving a large event while the previous step is still writing it. If
@@ -85,6 +84,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 		a.limit(t)
 	} else {
 		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
+		t.Service = a.Service
 	}
 	t.MaxInFlightPerPod, t.PerPodIgnored = a.PerPod, a.PerPodIgnored
 	t.Reference, t.HTTPLink, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.HTTPLink, a.IDPerLink, a.NoKey, a.Wake
@@ -97,7 +97,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 }
 
 func (a *Annotations) limit(t *egress.Target) {
-	if a.Limited() || a.OwnPods {
+	if t.Service = a.Service; a.Limited() || a.Service != "" {
 		t.MaxInFlight, t.MaxInFlightPerPod, t.Rate, t.LimitKey = a.MaxInFlight, a.PerPod, a.Rate, a.LimitKey
 	}
 }

@@ -110,8 +110,9 @@ type simulation struct {
 
 // stepLog records the events that a step received.
 type stepLog struct {
-	first    map[string]int // the order in which events first arrived, by event id
-	done     map[string]int // the order in which events first succeeded, by event id
+	first    map[string]int    // the order in which events first arrived, by event id
+	done     map[string]int    // the order in which events first succeeded, by event id
+	latest   map[string]string // the id of the event that arrived last, by key
 	answered map[string]int
 	failed   map[string][]egress.Result
 	buried   map[string]bool // events that became dead letters at this step
@@ -135,9 +136,13 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		}
 	}
 	s.table[0].Ordered = s.r.IntN(2) == 0
+	for _, c := range s.table {
+		c.Ordered = c.Ordered || s.table[0].Ordered && seed%11 < 4 // a whole PerKey flow
+	}
 	for i := range s.length {
 		s.at = append(s.at, stepLog{
 			first: map[string]int{}, done: map[string]int{}, answered: map[string]int{}, failed: map[string][]egress.Result{}, buried: map[string]bool{},
+			latest: map[string]string{},
 		})
 		s.Step(fmt.Sprintf("http://s%d", i), s.behave(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
 	}
@@ -306,6 +311,7 @@ func (s *simulation) enters(i int, e *event.Event) {
 	if early := time.Until(e.DeliverAt()); early > 0 {
 		s.T.Errorf("seed %d: step %d got event %s %v before its time", s.seed, i, e.ID, early)
 	}
+	s.at[i].latest[e.Get("partitionkey")] = e.ID
 	if _, known := s.at[i].first[e.ID]; !known {
 		s.at[i].first[e.ID] = len(s.at[i].first)
 	}
@@ -574,7 +580,9 @@ func (s *simulation) check() {
 		if more > s.again {
 			s.T.Errorf("seed %d: %d deliveries too many, but %d records at most were in flight in a crash", s.seed, more, s.again)
 		}
-		s.checkOrder()
+		for i := 0; i < s.length && s.table[i].Ordered; i++ {
+			s.checkOrder(i)
+		}
 	}
 	if s.faults == NoFaults {
 		for i := range s.at {
@@ -587,25 +595,35 @@ func (s *simulation) check() {
 	}
 }
 
-// checkOrder checks that the first step received and answered each key's events in log order, if its channel is ordered. It
-// ignores the answer order of events that became dead letters, because a crash or a redrive may have delivered them again.
-func (s *simulation) checkOrder() {
-	if !s.table[0].Ordered {
-		return
-	}
+// checkOrder checks that step i received and answered each key's events in the order of their posts, and that no repeat of an old event
+// came last. It ignores the answer order of events that became dead letters, because a crash or a redrive may have delivered them again.
+func (s *simulation) checkOrder(i int) {
+	log := s.at[i]
 	last, done := map[string]*event.Event{}, map[string]*event.Event{}
+	skipped := map[string]bool{} // keys with a dead letter before step i
 	for _, e := range s.accepted {
 		key := e.Get("partitionkey")
-		if at, answered := s.at[0].done[e.ID]; answered && key != "" && s.settled == nil && !s.at[0].buried[e.ID] {
-			if before := done[key]; before != nil && s.at[0].done[before.ID] > at {
-				s.T.Errorf("seed %d: event %s of key %s was answered before %s", s.seed, e.ID, key, before.ID)
+		if slices.ContainsFunc(s.at[:i], func(earlier stepLog) bool { return earlier.buried[e.ID] }) {
+			skipped[key] = true
+			continue
+		}
+		if _, came := log.first[e.ID]; key == "" || i > 0 && (!came || s.settled != nil) {
+			continue
+		}
+		if at, answered := log.done[e.ID]; answered && s.settled == nil && !log.buried[e.ID] {
+			if before := done[key]; before != nil && log.done[before.ID] > at {
+				s.T.Errorf("seed %d: step %d answered event %s of key %s before %s", s.seed, i, e.ID, key, before.ID)
 			}
 			done[key] = e
 		}
-		before := last[key]
+		if before := last[key]; before != nil && log.first[before.ID] > log.first[e.ID] {
+			s.T.Errorf("seed %d: step %d got event %s of key %s before %s", s.seed, i, e.ID, key, before.ID)
+		}
 		last[key] = e
-		if before != nil && key != "" && s.at[0].first[before.ID] > s.at[0].first[e.ID] {
-			s.T.Errorf("seed %d: event %s of key %s began before %s", s.seed, e.ID, key, before.ID)
+	}
+	for _, e := range s.accepted {
+		if key := e.Get("partitionkey"); s.settled == nil && !skipped[key] && log.latest[key] == e.ID && last[key] != nil && last[key] != e {
+			s.T.Errorf("seed %d: step %d ended key %s on event %s, and not on %s", s.seed, i, key, e.ID, last[key].ID)
 		}
 	}
 }

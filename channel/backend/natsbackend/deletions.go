@@ -72,8 +72,9 @@ func (m *member) deleteQueued() {
 	q.done = nil
 }
 
-// awaitDeletions waits for deletions in flight, so that acked records are not redelivered after a clean shutdown.
+// awaitDeletions waits for withheld acks and deletions in flight, so that acked records are not redelivered after a clean shutdown.
 func (m *member) awaitDeletions(ctx context.Context) {
+	m.awaitWithheldAcks(ctx) // first, because each may begin a deletion
 	if m.deletions == nil {
 		return
 	}

@@ -93,6 +93,11 @@ func (d *dialer) open(network, address string, secured bool, limit time.Duration
 	if err != nil {
 		return nil, err
 	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		// Discard unsent bytes on close. The kernel would otherwise send them when a cut network heals, and so store an old event after
+		// the newer events that went through the next connection.
+		_ = tcp.SetLinger(0)
+	}
 	deadline, _ := ctx.Deadline()
 	if err = conn.SetDeadline(deadline); err == nil {
 		var w *wire

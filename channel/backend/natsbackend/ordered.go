@@ -37,6 +37,7 @@ type order struct {
 	changes atomic.Uint64
 	wakeup  chan struct{}
 	share   share
+	acks    orderedAcks
 
 	ctx  context.Context // canceled when the member ends
 	stop context.CancelFunc
@@ -98,6 +99,7 @@ func (o *order) arrived(meta metadata) bool {
 	if o.phase.Load() == delivering && meta.delivery != o.last+1 {
 		o.doubt()
 	}
+	o.m.forgetReusedAcks(&meta)
 	o.last = meta.delivery
 	o.changes.Add(1)
 	return true

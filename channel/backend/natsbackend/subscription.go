@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -82,6 +83,7 @@ type holding struct {
 	meta  metadata
 	reply string
 	msg   *nats.Msg // nil once Receive has returned the record
+	key   string    // set by Ack if the ack must be confirmed: see orderedacks.go
 	// touched is when the record was last delivered or reported as in progress.
 	touched time.Time
 	// acked is true if Ack was called but the ack has not been sent to the broker yet.
@@ -281,7 +283,12 @@ func (m *member) Ack(d *backend.Delivery) error {
 	if m.held[h.meta.sequence] != h || h.acked {
 		return nil
 	}
-	m.settleInBatch(h)
+	if m.order != nil && d.Key != "" && m.b.config.mayLoseAcks() {
+		h.key = strings.Clone(d.Key) // the key would keep the whole record in memory
+		m.settleInOrder(h)
+	} else {
+		m.settleInBatch(h)
+	}
 	m.ask()
 	return nil
 }
@@ -292,7 +299,7 @@ func (m *member) settle(h *holding) {
 		m.queueDeletion(h)
 		return
 	}
-	h.acked = m.b.nc.Publish(h.reply, ack) != nil
+	h.acked = m.sendAck(h) != nil
 	if !h.acked {
 		delete(m.held, h.meta.sequence)
 		m.recentAcks.add(&h.meta)
@@ -373,6 +380,9 @@ func (m *member) freeLarge(h *holding) {
 func (m *member) arrive(msg *nats.Msg) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.takeConfirmation(msg) {
+		return
+	}
 	m.unproven = time.Time{}
 	if msg.Reply == "" {
 		m.status(msg)
@@ -468,6 +478,9 @@ func (m *member) tend(now time.Time) {
 	// Do not forget our recent acks while disconnected. They may have been lost, and we must recognize those records when they come again.
 	if m.b.nc.IsConnected() {
 		m.forgetAcks(now)
+		if m.order != nil {
+			m.repeatAcks()
+		}
 	}
 	m.ask()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
@@ -54,6 +55,41 @@ func TestOrder_EventsWithoutAKeyAreCountedAndWarnedOfOnce(t *testing.T) {
 		defer o.Mu.Unlock()
 		if warned := strings.Count(log.String(), "trap=KeyMissing"); warned != 1 || o.KeysMissing != 2 {
 			t.Errorf("%d warnings, and %d events counted; want 1 and 2", warned, o.KeysMissing)
+		}
+	})
+}
+
+// The backend has forgotten the first event's write when both events are repeated, but remembers the second event's.
+func TestOrder_RepeatsEndOnTheNewestEventAtLaterSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t, func(c *channel.Config) {
+			c.Backend = faultbackend.New(c.Backend, func(c faultbackend.Call) (f faultbackend.Fault) {
+				if c.Op == faultbackend.Ack && c.Log == "ns/c0" {
+					f.Do = faultbackend.Drop
+				}
+				return f
+			})
+		})
+		table := Sequence(2, channel.Always, nil)
+		table[0].Ordered, table[1].Ordered = true, true
+		w.Step("http://s0", PassOn(0))
+		w.Step("http://s1", Accept)
+		w.Apply(table...)
+		w.Publish("c0", Keyed("1", "k"))
+		time.Sleep(time.Hour)
+		w.Publish("c0", Keyed("2", "k"))
+		time.Sleep(time.Second)
+		w.Stop()
+		w.Start()
+		defer w.Stop()
+		w.Apply(table...)
+		time.Sleep(time.Minute)
+		got := ""
+		for _, c := range w.Called("http://s1") {
+			got += c.Event.ID
+		}
+		if got != "1212" {
+			t.Errorf("the second step got %s, want 1212", got)
 		}
 	})
 }

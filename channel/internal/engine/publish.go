@@ -386,6 +386,11 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 		return err
 	}
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
+	if c.Ordered && rec.Key != "" && out.r.keyTasks != nil && out.in.rec.Redelivered {
+		// Pass all of a key's repeats on. The backend remembers only recent writes, so it could store the repeat of an old event, and
+		// drop the repeats of the newer events.
+		rec.Dedup += "/" + strconv.FormatInt(out.in.received.UnixNano(), 36)
+	}
 	eng.addEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
 	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.hooks.Listeners.IsHeard(c, &rec) {

@@ -73,6 +73,9 @@ func (d *dialer) connect(ctx context.Context, address string) (*link, error) {
 		if conn, err = d.dial(ctx, "tcp", address); err != nil {
 			break
 		}
+		if tcp, ok := conn.(*net.TCPConn); ok {
+			_ = tcp.SetLinger(0) // discard unsent records on close, or they could be stored after newer records when a cut network heals
+		}
 		l := &link{conn: conn, client: d.client, used: time.Now()}
 		if err = l.open(ctx, d, address); err == nil {
 			return l, nil

@@ -31,7 +31,7 @@ func newMover(t *testing.T) *mover {
 	t.Setenv("PATH", m.dir+":"+os.Getenv("PATH"))
 	m.oidc = m.sh("kubectl -n "+system+" get configmap config-features -o jsonpath={.data.authentication-oidc}") == "enabled"
 	m.part("end", "collect")
-	m.part("a", "answer", "--name", "a", "--type", "answered", "--delay", "200ms")
+	m.part("a", "answer", "--name", "a", "--type", "answered", "--delay", "1s")
 	m.part("b", "answer", "--name", "b", "--delay", "200ms")
 	m.part("client", "post", "--every", "50ms")
 	return m

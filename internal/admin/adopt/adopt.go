@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -167,11 +166,6 @@ func (m *move) copyFlow(ctx context.Context, peers []object) (err error) {
 		m.plan.Notes = nil // the differences were named while the user could still act on them
 		return nil
 	}
-	for _, field := range []string{"steps", "branches", "reply"} {
-		if !reflect.DeepEqual(m.old.value("spec", field), m.copy.value("spec", field)) {
-			m.note("spec.%s differs between %s and its copy. The copy is left as it is.", field, m.old.id())
-		}
-	}
 	if m.old.kind() == sequence.BrokerKind {
 		return m.copyTriggers(ctx)
 	}
@@ -199,10 +193,14 @@ func (m *move) add(o object, existing []object) (object, error) {
 	i := slices.IndexFunc(existing, func(e object) bool { return e.name() == o.name() && sameNamespace(e.namespace(), o.namespace()) })
 	switch {
 	case i < 0:
+		o.set(digest(o), "metadata", "labels", digestLabel)
 		m.waiting = cmp.Or(m.waiting, o.id()+" is new.")
 	case !m.added(existing[i]):
 		return nil, fmt.Errorf("%s exists, and was not made for a copy of %s: choose another --name", o.id(), m.old.id())
 	default:
+		if err := m.checkCurrent(existing[i], o); err != nil {
+			return nil, err
+		}
 		if o = existing[i]; m.live {
 			m.waiting = cmp.Or(m.waiting, o.unready())
 		}
@@ -229,6 +227,10 @@ func (m *move) forward() {
 	}
 	// These retries last half an hour. They are linear, so that forwarding resumes within a minute of an outage's end.
 	delivery := object{"retry": 60, "backoffPolicy": "linear", "backoffDelay": "PT1S"}
+	if kind := m.copy.text("spec", "channelTemplate", "kind"); kind == inMemoryChannel || kind == sequence.ChannelKind {
+		delivery = object{"retry": 0}
+		m.note("Forwarding is not retried: an in-memory channel answers with the failure of any step, so a retry would repeat the steps before it.")
+	}
 	steps := old.value("spec", "steps").([]any) // checked by find
 	sink := asObject(steps[0]).at("delivery", "deadLetterSink")
 	if sink == nil {
@@ -237,7 +239,7 @@ func (m *move) forward() {
 	if sink != nil {
 		delivery["deadLetterSink"] = sink
 	} else if !onSidestep(m.old) {
-		m.note("The first step has no dead letter sink: if the copy refuses an event for half an hour, the old channel gives it up.")
+		m.note("The first step has no dead letter sink: the old channel drops an event that the copy finally refuses.")
 	}
 	steps[0] = object{"ref": m.copy.ref(), "delivery": delivery}
 }

@@ -108,13 +108,14 @@ func TestMeaningIsKeptOrNamed(t *testing.T) {
 		"ordered Trigger":     {broker("Kafka", kafkaOrderAnnotation+": ORDERED"), []string{"ordering:PerKey", "broker:orders-sidestep", "!name:other", "!ORDERED"}},
 		"unordered Trigger":   {broker("Kafka", ""), []string{"class:Sidestep", "Retention", "!PerKey"}},
 		"RabbitMQ":            {broker("RabbitMQBroker", ""), []string{"ordering:PerKey", "one event at a time"}},
+		"sender of any kind":  {append(broker("RabbitMQBroker", ""), `{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {args: ["--sink=http://orders-broker-ingress.shop.svc"]}}`), []string{"pod/p: spec.args[0]"}},
 		"parallel RabbitMQ":   {broker("RabbitMQBroker", parallelismAnnotation+`: "10"`), []string{"parallelism 10", "!PerKey"}},
 		"guarded Broker":      {append(broker("Kafka", ""), policy(`from: [sub: till]`)), []string{"shop:pay-orders-sidestep-oidc-eventing.knative.dev-trigger"}},
 		"policy by ref":       {with(policy(`to: [ref: ` + toOrders + `], from: [sub: till], filters: [cesql: x]`)), []string{"filters:[{cesql:x}],from:[{sub:till}]", "shop:orders-kn-sequence-0-oidc-messaging.knative.dev-subscription"}},
 		"policy by label":     {with(policy(selector + `matchLabels: {team: a}}]`)), []string{"-forwarded", "!till"}},
 		"policy of others":    {with(policy(selector + `matchExpressions: [{key: team, operator: NotIn, values: [a]}]}]`)), []string{"!kind:EventPolicy"}},
 		"policy of the reply": {with(policy(`to: [ref: {kind: Broker, name: out}], from: [ref: {kind: Subscription, name: orders-kn-sequence-1}]`)), []string{"name:orders-sidestep-kn-sequence-1", "!-forwarded"}},
-		"policy by account":   {with(policy(`from: [sub: "system:serviceaccount:shop:orders-kn-sequence-1*"]`)), []string{"admit them too"}},
+		"policy by account":   {with(policy(`from: [sub: "system:serviceaccount:shop:orders-kn-sequence-1*"]`)), []string{"sub:system:serviceaccount:shop:orders-sidestep-kn-sequence-1", "!shop:orders-sidestep-kn-sequence-0"}},
 		"senders": {with(
 			`{apiVersion: sources.knative.dev/v1, kind: PingSource, metadata: {name: tick}, spec: {sink: {ref: `+toOrders+`}}}`,
 			`{apiVersion: sources.knative.dev/v1, kind: PingSource, metadata: {name: tock, namespace: other}, spec: {sink: {ref: `+toOrders+`}}}`,
@@ -126,18 +127,30 @@ func TestMeaningIsKeptOrNamed(t *testing.T) {
 	}
 }
 
+func TestForwardingToAnInMemoryChannelIsNotRetried(t *testing.T) {
+	files := parse(t, orders(`{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}`))
+	first, err := Make(t.Context(), Request{From: files, Flow: "orders", To: inMemoryChannel})
+	if err != nil {
+		t.Fatal(err)
+	}
+	has(t, plan(t, append(files, first.Objects...)), "retry:0},ref:", "name:orders-inmemory")
+}
+
 func TestRefusals(t *testing.T) {
 	files := parse(t, orders(inMemory))
+	shop := parse(t, broker("Kafka", "")...)
 	moved := Files(plan(t, append(files, plan(t, files).Objects...)).Objects)
 	for want, r := range map[string]Request{
 		"found: sequence/orders":           {From: files, Flow: "order"},
 		"want NAME, sequence/NAME":         {From: files, Flow: "shop/orders"},
-		"sequence/orders or broker/orders": {From: slices.Concat(files, parse(t, broker("Kafka", "")...)), Flow: "orders"},
+		"sequence/orders or broker/orders": {From: slices.Concat(files, shop), Flow: "orders"},
 		"more than once":                   {From: slices.Concat(files, moved), Flow: "orders"},
 		"choose another --name":            {From: files, Flow: "orders", Name: "orders"},
 		"lower-case letters":               {From: files, Flow: "orders", Name: "New"},
 		"GROUP/VERSION/KIND":               {From: files, Flow: "orders", To: "Kafka"},
 		"on the SidestepChannel already":   {From: moved, Flow: "orders-sidestep"},
+		"orders-sidestep was edited":       {From: append(parse(t, strings.Replace(orders(inMemory), "//a", "//a/v2", 1)), moved[0]), Flow: "orders"},
+		"pay-orders-sidestep is gone":      {From: slices.Concat(shop[:1], plan(t, shop).Objects), Flow: "orders"},
 		"has a copy already":               {From: moved, Flow: "orders", Name: "third"},
 		"restore the former first step":    {From: moved[1:], Flow: "orders"},
 	} {

@@ -79,7 +79,7 @@ func (m *move) copyTriggers(ctx context.Context) error {
 	if len(m.triggers) == 0 {
 		m.note("%s has no Trigger in %s, so its copy would drop every event.", m.old.id(), m.place())
 	}
-	return nil
+	return m.checkOrphans(all)
 }
 
 // keepOrder translates what made the old Trigger ordered.

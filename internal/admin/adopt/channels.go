@@ -48,6 +48,9 @@ func (m *move) changeChannel(ctx context.Context, flow object) error {
 	if err != nil {
 		return err
 	}
+	if why := m.old.unready(); from == to && m.live && why != "" {
+		return fmt.Errorf("%s\nIt names the %s already. If its kind was edited, \"sidestep flows\" says how to undo that", why, to)
+	}
 	if from == to {
 		return fmt.Errorf("%s is on the %s already; --to names another kind of channel", m.old.id(), to)
 	}

@@ -42,8 +42,8 @@ func (m *move) copyPolicies(ctx context.Context) error {
 			return err
 		}
 	}
-	if own == nil || m.old.kind() != sequence.SequenceKind {
-		return nil
+	if err := m.checkOrphans(all); err != nil || own == nil || m.old.kind() != sequence.SequenceKind {
+		return err
 	}
 	if m.Namespace == "" {
 		m.obsolete = append(m.obsolete, own.id()) // it has a ref to the old flow
@@ -54,17 +54,17 @@ func (m *move) copyPolicies(ctx context.Context) error {
 // translate returns the policies that do for the copy what p does for the old flow.
 func (m *move) translate(p object) (wanted []object) {
 	var senders, renamed []any
+	byRef := false
 	for _, from := range p.list("spec", "from") {
-		if sub := from.text("sub"); m.isOldAccount(sub) && p.text("metadata", "labels", copyLabel) == "" {
-			m.note("%s admits %s, which seems to be an account of the old flow. The copy has other accounts: admit them too.", m.where(p), sub)
-		}
+		accounts := m.accountsInCopy(from.text("sub"))
+		senders, renamed = append(senders, accounts...), append(renamed, accounts...)
 		if name := m.nameInCopy(from.at("ref"), p.namespace()); name != "" {
 			from = asObject(clone(from))
 			from.set(name, "ref", "name")
 			if from.text("ref", "kind") == triggers.Kind && !onSidestep(m.copy) {
 				from = m.account(triggers, name)
 			}
-			renamed = append(renamed, from)
+			renamed, byRef = append(renamed, from), true
 		}
 		senders = append(senders, from)
 	}
@@ -83,6 +83,8 @@ func (m *move) translate(p object) (wanted []object) {
 		out := m.duplicate(p, sequence.ChildName(p.name(), "-from-"+m.Name))
 		out.set(renamed, "spec", "from")
 		wanted = append(wanted, out)
+	}
+	if byRef && !onlyOld {
 		m.note("%s names the old flow as a sender. Remove that entry when you delete the flow, or the policy stops being ready.", m.where(p))
 	}
 	return wanted
@@ -106,15 +108,39 @@ func (m *move) nameInCopy(ref object, namespace string) string {
 	return ""
 }
 
-// isOldAccount guesses whether a policy's subject is an OIDC account of the old flow. Knative begins its name with its owner's.
-func (m *move) isOldAccount(subject string) bool {
-	account := subject[strings.LastIndexByte(subject, ':')+1:]
-	for trigger := range m.triggers {
-		if strings.HasPrefix(account, trigger+"-oidc") {
-			return true
+// accountsInCopy returns a policy's entries for the copy's OIDC accounts whose counterparts in the old flow match the pattern.
+func (m *move) accountsInCopy(pattern string) (entries []any) {
+	namespace, _, _ := strings.Cut(strings.TrimPrefix(pattern, accountPrefix), ":")
+	namespace = cmp.Or(m.Namespace, namespace)
+	matches := func(subject string) bool {
+		start, open := strings.CutSuffix(pattern, "*")
+		return open && strings.HasPrefix(subject, start) || strings.EqualFold(pattern, subject)
+	}
+	try := func(of capture.Resource, name string) {
+		copied := subject(of, namespace, m.nameInCopy(object{"kind": of.Kind, "name": name}, m.Namespace))
+		if matches(subject(of, namespace, name)) && !matches(copied) {
+			entries = append(entries, object{"sub": copied})
 		}
 	}
-	return strings.HasPrefix(account, strings.TrimSuffix(entrance(m.old), "-0"))
+	for i := range m.old.list("spec", "steps") {
+		try(subscriptions, (&sequence.Sequence{Name: m.old.name()}).ChannelName(i))
+	}
+	for i := range m.old.list("spec", "branches") {
+		p := sequence.Parallel{Name: m.old.name()}
+		try(subscriptions, p.FilterName(i))
+		try(subscriptions, p.BranchName(i))
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.triggers)) {
+		try(triggers, name)
+	}
+	return entries
+}
+
+const accountPrefix = "system:serviceaccount:"
+
+// subject returns the subject of the tokens that Knative makes for a Subscription or Trigger.
+func subject(of capture.Resource, namespace, name string) string {
+	return accountPrefix + namespace + ":" + strings.ToLower(sequence.ChildName(name, "-oidc-"+group(of.APIVersion)+"-"+of.Kind))
 }
 
 // ownPolicy returns the policy for the senders that the move itself brings: the old Sequence's first Subscription, or the
@@ -145,8 +171,7 @@ func (m *move) account(of capture.Resource, name string) object {
 	if m.Namespace == "" {
 		return object{"ref": object{"apiVersion": of.APIVersion, "kind": of.Kind, "name": name}}
 	}
-	account := sequence.ChildName(name, "-oidc-"+group(of.APIVersion)+"-"+of.Kind)
-	return object{"sub": "system:serviceaccount:" + m.Namespace + ":" + strings.ToLower(account)}
+	return object{"sub": subject(of, m.Namespace, name)}
 }
 
 // awaitPolicy holds the second stage back until the copy's first channel obeys p. The copy can be ready earlier, and Knative

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -39,7 +40,7 @@ func (m *move) senders(ctx context.Context) (found []string) {
 			all, err = m.listEverywhere(ctx, kind)
 		}
 		if err != nil {
-			m.note("Not searched for senders: %s, which could not be listed.", kind.Plural)
+			m.note("Not searched for senders: %s, which could not be listed.", strings.TrimSuffix(kind.Plural+"."+group(kind.APIVersion), "."))
 		}
 		for _, o := range all {
 			if o.generated() || m.where(o) == m.old.id() || slices.Contains(m.obsolete, m.where(o)) {

@@ -29,11 +29,11 @@ func (f Files) List(_ context.Context, of capture.Resource, namespace string) ([
 	}), nil
 }
 
-// EventSources implements Source.
+// EventSources implements Source. Files are few, so all their kinds count, except policies, which send nothing.
 func (f Files) EventSources(context.Context) (kinds []capture.Resource, _ error) {
 	for _, m := range f {
 		o := object(m)
-		if r := resource(o.text("apiVersion"), o.kind()); o.at("spec", "sink") != nil && !slices.Contains(kinds, r) {
+		if r := resource(o.text("apiVersion"), o.kind()); r.Kind != policies.Kind && !slices.Contains(kinds, r) {
 			kinds = append(kinds, r)
 		}
 	}

@@ -71,6 +71,7 @@ type index struct {
 	byHand map[Key]Reason
 
 	listeners listeners
+	watches   map[Key]*Watch
 
 	// ended is the set of recently consumed parts. A part's value is true once its "consumed" record has been read from the journal.
 	ended map[ref]bool
@@ -84,7 +85,7 @@ type index struct {
 func newIndex(now time.Time, s share) *index {
 	x := &index{
 		epoch: now.Round(0), cached: make(map[handle]*backend.Record), leases: make(map[Key]*Claim), byHand: make(map[Key]Reason),
-		ended: make(map[ref]bool), unmarked: make(map[ref]struct{}), share: s,
+		ended: make(map[ref]bool), unmarked: make(map[ref]struct{}), share: s, watches: make(map[Key]*Watch),
 	}
 	x.dues.nodes = &x.nodes
 	return x
@@ -169,6 +170,11 @@ func (x *index) insertNew(p *Part, size uint32, now time.Time) handle {
 	}
 	h := x.add(n)
 	x.link(h)
+	if p.Role == RunRole {
+		x.endWatch(p.Key)
+	} else if w := x.watches[p.Key]; w != nil && len(w.arrived) == 0 {
+		w.arrived <- struct{}{}
+	}
 	x.share.count(x.used, len(x.order))
 	return h
 }
@@ -223,6 +229,11 @@ type Claim struct {
 	Reason Reason
 	parts  []leasedPart
 	taken  bool // see Journal.Take
+}
+
+// has reports whether c, which may be nil, includes a part.
+func (c *Claim) has(id ID) bool {
+	return c != nil && slices.ContainsFunc(c.parts, func(p leasedPart) bool { return p.id == id })
 }
 
 // leasedPart is one part of a Claim. Journal.mu guards position and record.
@@ -288,7 +299,12 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	}
 	defer x.forget(now)
 	if slices.ContainsFunc(ids, func(id ID) bool { return x.find(k, id) != 0 }) {
-		x.relink(k, ids)
+		// A run that was woken keeps its lease while it consumes later signals.
+		c := x.leases[k]
+		if x.relink(k, ids); c != nil && x.first(k) != 0 && !slices.ContainsFunc(ids, c.has) {
+			x.leases[k] = c
+			heap.Remove(&x.dues, int(x.at(x.first(k)).at))
+		}
 	}
 }
 

@@ -99,17 +99,19 @@ type listeners struct {
 
 // listen registers the run's node h as a listener of p.Keys, replacing any earlier registration.
 func (x *index) listen(h handle, p *Part) {
-	if x.stopListening(h); p.Keys == "" {
-		return
+	if x.stopListening(h); p.Keys != "" {
+		all := x.addListeners(p.Key, p.Keys)
+		x.listeners.ofPart[h] = all
 	}
+}
+
+func (x *index) addListeners(mailbox Key, events Keys) (all []listener) {
 	if x.listeners.first == nil {
 		x.listeners = listeners{map[Key]*listener{}, map[handle][]listener{}}
 	}
-	var all []listener
-	for k := range p.Keys.All() {
-		all = append(all, listener{event: k, mailbox: p.Key})
+	for k := range events.All() {
+		all = append(all, listener{event: k, mailbox: mailbox})
 	}
-	x.listeners.ofPart[h] = all
 	for i := range all {
 		l := &all[i]
 		if l.after = x.listeners.first[l.event]; l.after != nil {
@@ -121,10 +123,15 @@ func (x *index) listen(h handle, p *Part) {
 			heap.Fix(&x.dues, int(early.at))
 		}
 	}
+	return all
 }
 
 func (x *index) stopListening(h handle) {
-	all := x.listeners.ofPart[h]
+	x.removeListeners(x.listeners.ofPart[h])
+	delete(x.listeners.ofPart, h)
+}
+
+func (x *index) removeListeners(all []listener) {
 	for i := range all {
 		l := &all[i]
 		if l.after != nil {
@@ -139,7 +146,7 @@ func (x *index) stopListening(h handle) {
 			delete(x.listeners.first, l.event)
 		}
 	}
-	if delete(x.listeners.ofPart, h); len(all) > 0 && len(x.listeners.ofPart) == 0 {
+	if len(all) > 0 && len(x.listeners.first) == 0 {
 		x.listeners = listeners{} // release the memory that the maps grew to
 	}
 }

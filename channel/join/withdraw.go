@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Withdraw permanently removes some of a key's parts, and ends any Claim on the key. The first list holds the parts to remove. The second
+// Withdraw permanently removes some of a key's parts, and ends any Claim on them. The first list holds the parts to remove. The second
 // holds the key's other parts, which keep waiting until their deadlines.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID

@@ -36,8 +36,9 @@ func (c *compiler) forTask(n node) (t forTask) {
 // saved before and after such a task, which is impossible while other calls are in flight. Call branchesOf before compiling the branches,
 // and call the returned function afterwards.
 func (c *compiler) branchesOf(n node) (end func()) {
-	before := c.unrepeatable
+	before, waits := c.unrepeatable, c.waits
 	return func() {
+		c.program.waitsInBranches = c.program.waitsInBranches || c.waits > waits
 		if c.unrepeatable == before {
 			return
 		}
@@ -47,6 +48,9 @@ func (c *compiler) branchesOf(n node) (end func()) {
 		}
 	}
 }
+
+// WaitsInBranches reports whether a fork or parallel loop has a task that listens, or whose answer may come through a link.
+func (p *Program) WaitsInBranches() bool { return p.waitsInBranches }
 
 // HasUnrepeatableBranch reports whether a Program.Text has a task marked repeatable: "false" inside a fork or parallel loop. The older
 // release that uses storage format 4 cannot compile such a workflow.

@@ -18,6 +18,13 @@ func (r *Run) StopClock(e *Effect) {
 	}
 }
 
+// StopClockIfInTime keeps a call that has ended in time from timing out while the next Advance is delayed.
+func (r *Run) StopClockIfInTime(e *Effect, ended time.Time) {
+	if momentOf(ended) < e.frame.Deadline {
+		r.StopClock(e)
+	}
+}
+
 // IsStopped reports whether the call's timeout is paused. If so, call StartClock when the next attempt begins.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 

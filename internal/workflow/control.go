@@ -110,16 +110,17 @@ func (t waitTask) resume(at *activation) (*value, error) {
 type function struct {
 	task         *task // nil while it is being compiled
 	unrepeatable bool
+	waits        bool
 }
 
 func (c *compiler) function(n node) *function {
 	if f := c.functions[n.pointer]; f != nil {
 		return f
 	}
-	f, outer, before := new(function), c.variables, c.unrepeatable
+	f, outer, before, waits := new(function), c.variables, c.unrepeatable, c.waits
 	c.functions[n.pointer], c.variables = f, nil
 	f.task = c.task(n.field[len("use.functions."):], n, siblings{string(thenExit)})
-	f.unrepeatable, c.variables = c.unrepeatable > before, outer
+	f.unrepeatable, f.waits, c.variables = c.unrepeatable > before, c.waits > waits, outer
 	return f
 }
 
@@ -132,6 +133,9 @@ func (c *compiler) functionCall(name, with node) body {
 	f := c.function(name.declared("functions"))
 	if f.task == nil {
 		name.problem("the function calls itself; loop with for or then")
+	}
+	if f.waits {
+		c.waits++
 	}
 	if f.unrepeatable {
 		c.unrepeatable++

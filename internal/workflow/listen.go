@@ -240,6 +240,7 @@ func (c *compiler) listenTask(task node) body {
 		}
 		f := c.filter(filter)
 		t.filters, t.expect = append(t.filters, f), append(t.expect, expect)
+		c.waits++
 		if !slices.ContainsFunc(c.program.Filters, func(other *Filter) bool { return other.Text == f.Text }) {
 			c.program.Filters = append(c.program.Filters, f)
 		}

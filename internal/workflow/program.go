@@ -59,6 +59,7 @@ type Program struct {
 	memory     int
 
 	unrepeatableBranch bool
+	waitsInBranches    bool
 	secretParameter    bool
 	keeps              bool // the definition passes some data by reference (KeepKey)
 }
@@ -106,6 +107,7 @@ type compiler struct {
 	scheduleSize  int // total size of the regular expressions in schedule.on
 	computed      int // number of expressions and function calls compiled so far
 	unrepeatable  int // counts the tasks marked as not repeatable, and calls of functions with such a task
+	waits         int // counts likewise the tasks that wait for events or links
 }
 
 // Parse compiles a file with one document in YAML or JSON. The error is of type Problems.

@@ -72,6 +72,8 @@ type Step struct {
 	Wake time.Time
 	// Tasks holds the paths of the waiting tasks, or of the task that failed. It is empty if the Fault belongs to the run as a whole.
 	Tasks []string
+	// Branches is how many branches and iterations are waiting.
+	Branches int
 }
 
 // errWaiting is returned by a task that is blocked on a call, a late answer, an event or a timer.
@@ -129,6 +131,7 @@ func (r *Run) advance() Step {
 			for i, e := range r.step.Effects {
 				e.number = i
 			}
+			r.step.Branches = r.waiting
 			return r.step
 		}
 	}

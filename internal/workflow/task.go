@@ -217,6 +217,7 @@ func (c *compiler) metadata(t *task, n node) {
 			text, _ := values.ScalarText(entry.data)
 			entry.slip(notation.MonthWarning(text))
 			var err error
+			c.waits++
 			if t.answersWithin, err = notation.ParseDuration(text); err != nil || t.answersWithin < time.Second || t.answersWithin > MaxLife {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}

@@ -24,6 +24,8 @@ type Wait struct {
 	Event bool
 	// Until is the deadline for a promised answer. Zero means no deadline.
 	Until time.Time
+	// Key and Target are those of the Effect whose answer is awaited.
+	Key, Target string
 }
 
 // Mail is a signal for a run: a late answer or an event. It ends the Wait whose Name equals For.
@@ -37,6 +39,8 @@ type Mail struct {
 	// Choice is set if the answer is just a selected option, such as a clicked button.
 	Choice  *string `json:"choice,omitempty"`
 	Failure *Error  `json:"failure,omitempty"`
+	// OfFlow marks the answer of a called flow. It is not buffered, because a call finds a flow's earlier answer by itself.
+	OfFlow bool `json:"ofFlow,omitempty"`
 }
 
 // EventName returns the value for Mail.Event. Distinct pairs of source and id get distinct names.
@@ -165,7 +169,7 @@ func (r *Run) dropMail() {
 		if l.Opened == 0 {
 			return false
 		}
-		if r.now.Sub(l.Opened.time()) > keep || count == maxMail || size+len(l.Data) > MaxData {
+		if l.OfFlow || r.now.Sub(l.Opened.time()) > keep || count == maxMail || size+len(l.Data) > MaxData {
 			return true
 		}
 		count, size = count+1, size+len(l.Data)
@@ -196,7 +200,8 @@ func (at *activation) awaitAnswer(task effectTask) (_ *value, err error) {
 	switch {
 	case l != nil:
 	case p.Until == 0:
-		return nil, at.await(Wait{Name: p.Name})
+		call, _ := task.(eventTask)
+		return nil, at.await(Wait{Name: p.Name, Key: at.scope.key, Target: call.target})
 	case at.hasCome(p.Until):
 		return nil, faults.TimeoutError("no answer came by %s", p.Until.time().Format(time.RFC3339))
 	default:

@@ -30,15 +30,17 @@ var CrashedWorkflows = map[string]struct {
 	Tasks string
 	Calls int
 }{
-	"calls":        {"a: " + Asks("quick") + ", b: " + Asks("slow", "timeout: {after: PT30S}") + ", c: " + Asks("quick"), 3},
-	"a fork":       {"f: {fork: {branches: [a: {do: [a: " + Asks("quick") + ", b: " + Asks("quick") + "]}, b: " + Asks("slow") + "]}}", 3},
-	"a loop":       {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2,3]'}, do: [a: " + Asks("quick") + "]}", 3},
-	"sleeps":       {"a: " + Asks("quick") + ", n: {wait: PT0.1S}, b: " + Asks("quick") + ", s: {wait: PT2M}, c: " + Asks("quick"), 3},
-	"retries":      {"a: " + Asks("quick") + ", b: " + Asks("flaky"), 2},
-	"late answers": {"f: {fork: {branches: [a: {do: [a: " + AsksLate + ", b: " + Asks("slow") + "]}, b: " + AsksLate + "]}}, c: " + AsksLate, 4},
-	"a limit":      {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2]'}, do: [a: " + Asks("quick", "metadata: {sidestep.dev/limit: {name: a, max-in-flight: 1}}") + "]}", 2},
-	"events":       {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2,3]'}, do: [" + pingPong + "]}", 0},
-	"inner":        {"a: " + Asks("inner"), 2},
+	"calls":                {"a: " + Asks("quick") + ", b: " + Asks("slow", "timeout: {after: PT30S}") + ", c: " + Asks("quick"), 3},
+	"a fork":               {"f: {fork: {branches: [a: {do: [a: " + Asks("quick") + ", b: " + Asks("quick") + "]}, b: " + Asks("slow") + "]}}", 3},
+	"a loop":               {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2,3]'}, do: [a: " + Asks("quick") + "]}", 3},
+	"sleeps":               {"a: " + Asks("quick") + ", n: {wait: PT0.1S}, b: " + Asks("quick") + ", s: {wait: PT2M}, c: " + Asks("quick"), 3},
+	"retries":              {"a: " + Asks("quick") + ", b: " + Asks("flaky"), 2},
+	"late answers":         {"f: {fork: {branches: [a: {do: [a: " + AsksLate + ", b: " + Asks("slow") + "]}, b: " + AsksLate + "]}}, c: " + AsksLate, 4},
+	"a limit":              {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2]'}, do: [a: " + Asks("quick", "metadata: {sidestep.dev/limit: {name: a, max-in-flight: 1}}") + "]}", 2},
+	"events":               {"l: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[1,2,3]'}, do: [" + pingPong + "]}", 0},
+	"inner beside a call":  {"f: {fork: {branches: [a: {do: [a: " + Asks("inner") + ", b: " + Asks("quick") + "]}, b: {do: [a: " + Asks("slow") + ", b: " + Asks("slow") + "]}]}}", 5},
+	"events beside a call": {"f: {fork: {branches: [a: {do: [" + pingPong + ", b: " + Asks("quick") + "]}, b: " + Asks("slow") + "]}}", 2},
+	"inner":                {"a: " + Asks("inner"), 2},
 }
 
 // pingPong emits an event, and listens for it.

@@ -27,6 +27,7 @@
 //	keys.go         the keys of waits; tickets.go: how a branch knows its key
 //	parts.go        reading parts within the memory budget, and building the joined event's data
 //	events.go       routing Broker events to listening runs; overdue.go: keeping events for dead-lettered runs
+//	openmailbox.go  reading a mailbox while its run has calls in flight
 //	inboxindex.go   finding a link's first answer without the leader
 //	lostruns.go     links whose runs the backend has lost
 //	edits.go        moving parts after an edit; unjoined.go: parts of a removed join; dropnotice.go: parts of a dropped flow

@@ -161,15 +161,20 @@ func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
 	c.term.unsorted.Delete(t.Input().Record) // the task must not wait for its own record
 	for backoff := (sleep.Backoff{First: time.Millisecond, Max: joinTick}); time.Since(began) < sortingWait; {
-		sorted := true
-		c.term.unsorted.Range(func(_, received any) bool {
-			sorted = received.(time.Time).After(began)
-			return sorted
-		})
-		if sorted && c.term.Widen(c.Claim) || !backoff.Wait(c.term.ctx) {
+		if c.term.hasSorted(began) && c.term.Widen(c.Claim) || !backoff.Wait(c.term.ctx) {
 			return
 		}
 	}
+}
+
+// hasSorted reports whether the inbox records that were received by the given time are all processed.
+func (j *term) hasSorted(by time.Time) bool {
+	sorted := true
+	j.unsorted.Range(func(_, received any) bool {
+		sorted = received.(time.Time).After(by)
+		return sorted
+	})
+	return sorted
 }
 
 // expireSignals deletes the expired answers and events under a key that no workflow run is waiting on. It keeps the rest, because their run

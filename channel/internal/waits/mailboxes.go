@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -176,6 +177,17 @@ func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 		p.event = flow.ContextOf(a.Event).OnlyRun().On(a.Event)
 	}
 	return p
+}
+
+// FlowAnswer returns a called flow's answer as it would arrive in a mailbox.
+func FlowAnswer(c flow.Caller, a callers.Answer) join.Piece {
+	p := answerSignal(new(LinkWait), LinkKey(c), a)
+	return join.Piece{Part: p.Part, Event: p.event}
+}
+
+// IsFlowAnswer recognizes the parts that answerSignal makes.
+func IsFlowAnswer(p *join.Piece) bool {
+	return p.Role == join.AnswerRole && (strings.HasPrefix(p.Subject, "true ") || strings.HasPrefix(p.Subject, "false "))
 }
 
 // noAnswer returns an empty event, for waking a run when there is no real answer to deliver.

@@ -36,10 +36,6 @@ const (
 	WorkflowFaulted   = recording.WorkflowFaulted
 )
 
-// drainAfter is how many checkpoint intervals a parallel loop may run without a checkpoint. The loop then starts no new iterations, so
-// that its calls finish and the run can be stored.
-const drainAfter = 10
-
 // foreignRunError reports that a stored run's signature cannot be verified. It wraps flow.ErrOtherKey.
 type foreignRunError struct{}
 
@@ -81,6 +77,7 @@ type activation struct {
 	lastTask    string
 	lastAttempt int
 
+	intake  intake
 	limited limitedCalls
 	links   join.Keys // keys of the run's outstanding late answers
 
@@ -128,6 +125,7 @@ func (w *activation) work() (o engine.Outcome) {
 	defer func() { memory.keep(o.Answer, o.Position.Event) }()
 	defer w.endCalls()
 	defer w.enqueue(nil, false)
+	defer func() { w.closeMailbox(o.Verdict == engine.MustDetour) }()
 	o = w.open()
 	w.reserveFilesAgain()
 	for o.Verdict == engine.Undecided {
@@ -265,6 +263,9 @@ func (w *activation) turn() engine.Outcome {
 	if w.rt.Runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}
 	}
+	if o := w.catchUp(); o.Verdict != engine.Undecided {
+		return o
+	}
 	if w.hasCalled && len(w.calls) == 0 { // apply any new migration; if the payload store is down, a later turn retries
 		_ = w.migrate()
 	}
@@ -292,6 +293,9 @@ func (w *activation) turn() engine.Outcome {
 	}
 	if o := w.commit(); o.Verdict != engine.Undecided {
 		return o
+	}
+	if w.takeSignals(); w.intake.posted {
+		return engine.Outcome{}
 	}
 	return w.perform(ready, w.wakeTime(step))
 }
@@ -324,9 +328,9 @@ func (w *activation) end(step workflow.Step) engine.Outcome {
 }
 
 func (w *activation) advance() (step workflow.Step, advanced bool) {
-	w.run.Draining = len(w.calls) > 0 && (len(w.notDue)+len(w.unstored) > 0 || w.checkpointIsDue(drainAfter))
+	w.run.Draining = len(w.calls) > 0 && w.mustDrain()
 	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
-	w.tasks = step.Tasks
+	w.tasks, w.intake.step, w.intake.posted = step.Tasks, step, false
 	return step, advanced
 }
 
@@ -361,6 +365,8 @@ func (w *activation) reconcile(wanted []*workflow.Effect) (ready []*workflow.Eff
 func (w *activation) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	sleeps := len(step.Effects) == 0
 	switch {
+	case len(ready) > 0 && w.mustMoveToLeader(step):
+		return w.park(step, time.Now())
 	case len(step.Waits) > 0, len(ready) == 0 && len(w.limited.queues) > 0:
 		return w.waitInMailbox(step, ready)
 	case len(ready) == 0 && !sleeps && !w.stopping():

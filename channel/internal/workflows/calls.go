@@ -58,7 +58,7 @@ type call struct {
 	outcome workflow.Outcome
 }
 
-// perform starts the ready effects, and blocks until one finishes, a permit is granted, or the wake time is reached.
+// perform starts the ready effects, and blocks until there is a reason to advance the run.
 func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
 	for _, e := range ready {
 		emits := e.Request == nil && e.Target == ""
@@ -90,16 +90,7 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		}
 		w.startBeside(c)
 	}
-	var woken <-chan time.Time
-	if !wake.IsZero() {
-		woken = time.After(time.Until(wake))
-	}
-	select {
-	case c := <-w.results:
-		w.finishCall(c)
-	case <-woken:
-	case <-w.limited.holder.Granted():
-	}
+	w.await(wake)
 	return engine.Outcome{}
 }
 
@@ -231,6 +222,9 @@ func (w *activation) finishCall(c *call) {
 }
 
 func (w *activation) deliver(e *workflow.Effect, o workflow.Outcome) {
+	if w.intake.held {
+		w.run.StopClockIfInTime(e, time.Now())
+	}
 	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // the result is ignored: the next turn notices a cancelled task
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }

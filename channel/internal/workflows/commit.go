@@ -49,6 +49,7 @@ const (
 	noteParked            // the activation ended by parking the run in its mailbox
 	noteMoved             // a migration, encoded as a tapedMove
 	noteStep              // a history step, encoded by Page.Tape
+	noteSignal            // the run took a signal while it executed
 )
 
 // endedAttribute is set on the state that a run was loaded from, if the run ends without saving a newer one. If that state is dead-lettered
@@ -150,11 +151,14 @@ func (w *activation) commit() engine.Outcome {
 	if err := w.chain.Append(w.Context(), tape); err != nil {
 		return w.afterLogError(err)
 	}
-	if w.memory.bytes += len(tape); w.committed {
-		return engine.Outcome{}
+	if w.memory.bytes += len(tape); !w.committed {
+		w.committed = true
+		if o := w.checkHold(); o.Verdict != engine.Undecided {
+			return o
+		}
 	}
-	w.committed = true
-	return w.checkHold()
+	w.consumeSignals()
+	return engine.Outcome{}
 }
 
 func (w *activation) afterLogError(err error) engine.Outcome {
@@ -226,6 +230,9 @@ const (
 	maxPassing = 2000
 	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20
+	// drainAfter is how many checkpoint intervals a parallel loop may go without a checkpoint that it needs. If the checkpoint would only
+	// shorten a replay, the loop may go for drainLoggedAfter intervals.
+	drainAfter, drainLoggedAfter = 10, 3600
 )
 
 // checkpointIsDue reports whether the run's state should be stored now. A small run is stored once it has worked for the given number of
@@ -238,4 +245,14 @@ func (w *activation) checkpointIsDue(times int64) bool {
 	}
 	return w.log == nil || w.run.Size() <= max(w.memory.bytes, largeRun) ||
 		worked >= staleFor*after && w.View() != w.rt.Tables.Current() || w.log.activations.Load()-w.memory.firstActivation > maxPassing
+}
+
+// mustDrain reports whether parallel loops must start no new iterations, so that their calls finish and the run can be stored. Servers
+// then stand idle until the longest call ends, so a run that has a call log seldom does this.
+func (w *activation) mustDrain() bool {
+	if len(w.unstored) > 0 || w.log == nil && len(w.notDue) > 0 {
+		return true
+	}
+	return w.checkpointIsDue(drainAfter) && (w.log == nil || w.checkpointIsDue(drainLoggedAfter) || w.View() != w.rt.Tables.Current() ||
+		w.log.activations.Load()-w.memory.firstActivation > maxPassing || len(w.rt.Runs.MigrationsOf(w.step, flow.RunOf(w.At().Event))) > 0)
 }

@@ -9,6 +9,7 @@
 //	answers.go     calls with late answers
 //	files.go       data that a run passes on by reference, using package runfiles
 //	waits.go       parks a run in its mailbox and wakes it; events.go: matches events against its filters
+//	intake.go      takes in answers and events while calls are in flight
 //	compute.go     CPU work, scheduled in turns by cpuqueue.go; crashwatch.go: detects runs that crash the process
 //	memory.go      memory accounting; breadth.go: limits runs that start each other
 //	history.go     records a run's history; labels.go: the labels of a run that has not started

@@ -23,6 +23,9 @@ import (
 const hearOrder = `{do: [hear: {listen: {read: envelope, to: {one: {with: {type: 't|u'}, correlate: {it: {from: .data.order, expect: '${ $workflow.input.order }'}}}}}},
   tell: {call: event, with: {target: end, event: {type: t, data: '${ .[0].id }'}}}]}`
 
+// callAfterListening stops listening, and then calls "flaky". An event during that call still reaches the mailbox, and stays there.
+var callAfterListening = "a: {fork: {compete: true, branches: [b: " + hearOrder + ", z: {wait: PT2S}]}}, d: " + CallOf("flaky")
+
 // listeningWorld has a workflow with a Broker. Its step "flaky" refuses while broken is set.
 type listeningWorld struct {
 	*PayloadWorld
@@ -129,7 +132,7 @@ func TestListen_AnEventIsKeptUntilItsOwnDeadline(t *testing.T) {
 		w.wantHeard("paid")
 	})
 	// Both events reach the mailbox during the call. The run listens again between their deadlines, which are an hour later.
-	tasks := "a: {fork: {compete: true, branches: [b: " + hearOrder + ", c: {do: [z: {wait: PT2S}, d: " + CallOf("flaky") + "]}]}}, z: {wait: PT59M53S}, b: " + hearOrder
+	tasks := callAfterListening + ", z: {wait: PT59M53S}, b: " + hearOrder
 	listeningTest(t, "another in its mailbox has expired", tasks, func(w *listeningWorld) {
 		w.Step("http://flaky", func(r *egress.Request) egress.Result {
 			w.order("b", "first", "7")
@@ -173,7 +176,7 @@ func TestListen_ADeadLetteredRunReceivesItsEventAfterARedrive(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		w.wantHeard("paid")
 	})
-	listeningTest(t, "the event has reached its mailbox", "a: {fork: {branches: [b: "+hearOrder+", c: {do: [z: {wait: PT2S}, d: "+CallOf("flaky")+"]}]}}", func(w *listeningWorld) {
+	listeningTest(t, "the event has reached its mailbox", callAfterListening+", b: "+hearOrder, func(w *listeningWorld) {
 		w.Step("http://flaky", func(r *egress.Request) egress.Result {
 			w.order("b", "paid", "7")
 			return Status(400, "")(r)

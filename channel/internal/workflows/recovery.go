@@ -73,6 +73,7 @@ func (w *activation) recover() engine.Outcome {
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()
+		w.intake.step = r.Step
 		w.trackInterruptedLinks(r.Step.Effects)
 		w.recordRecovery(r.Step)
 		return engine.Outcome{}
@@ -173,6 +174,8 @@ func (r *replay) noted(kind byte, text []byte) {
 	case noteLink:
 		key, _ := join.ParseKey(string(text))
 		r.links, r.succeeded = r.links.With(key), true
+	case noteSignal:
+		r.succeeded = true
 	case noteMoved:
 		r.failure = cmp.Or(r.failure, r.moveAgain(text))
 		r.recordDefinition()

@@ -81,6 +81,7 @@ type Deps struct {
 // Mailboxes gives access to parked runs. See waits.Coordinator for the methods.
 type Mailboxes interface {
 	Leads(uid string) bool
+	OpenMailbox(s *flow.Step, mailbox join.Key) *waits.OpenMailbox
 	WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error
 }
 

@@ -50,9 +50,8 @@ func (w *activation) waitInMailbox(step workflow.Step, ready []*workflow.Effect)
 	return w.park(step, until)
 }
 
-// park stores the run in its mailbox until a signal arrives or the given time is reached.
-func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
-	var listens join.Keys
+// listens returns the keys of the events that the run waits for.
+func (w *activation) listens(step workflow.Step) (listens join.Keys) {
 	for _, wait := range step.Waits {
 		if key, _ := join.ParseKey(wait.Name); wait.Event {
 			if listens = listens.With(key); hasFailed(w.At().Event) {
@@ -60,6 +59,12 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 			}
 		}
 	}
+	return listens
+}
+
+// park stores the run in its mailbox until a signal arrives or the given time is reached.
+func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
+	listens := w.listens(step)
 	if listens != "" && w.step.Workflow.Broker == "" {
 		return w.faulted(workflow.ConfigurationError("listen needs a Broker: name one with sidestep.dev/broker in document.metadata"))
 	}
@@ -126,26 +131,40 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 			if err := t.learnMigration(s, e, p); err != nil {
 				return nil, err
 			}
-		} else if p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
-			l, err := w.signalOf(t.Context(), p, &reserved)
-			if err != nil {
-				return nil, err
-			}
-			w.run.Post(l)
+		} else if err := w.post(p, e, &reserved); err != nil {
+			return nil, err
 		}
 	}
+	err = w.extendDeadlines()
+	return w.save(e), err
+}
+
+// post hands a part of its mailbox to the run, which was loaded from e. It ignores a part that is no signal, or is out of date.
+func (w *activation) post(p *join.Piece, e *event.Event, memory *memoryReservation) error {
+	if p.Role != join.AnswerRole && (p.Role != join.LetterRole || isStale(p, e)) {
+		return nil
+	}
+	l, err := w.signalOf(w.Context(), p, memory)
+	if err == nil {
+		w.run.Post(l)
+	}
+	return err
+}
+
+// extendDeadlines gives overdue callbacks the time that their servers have asked for since.
+func (w *activation) extendDeadlines() (err error) {
 	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
 		if err == nil {
-			until, err = t.rt.Links.LatestDeadline(t.Context(), s, wait.Name)
+			until, err = w.rt.Links.LatestDeadline(w.Context(), w.step, wait.Name)
 		}
 		return until
 	})
-	return w.save(e), err
+	return err
 }
 
 // signalOf converts a mailbox part into a signal for the run. It fails only if the payload store is unavailable or ctx ends.
 func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memoryReservation) (workflow.Mail, error) {
-	l := workflow.Mail{For: string(p.Keys), At: p.Since}
+	l := workflow.Mail{For: string(p.Keys), At: p.Since, OfFlow: waits.IsFlowAnswer(p)}
 	if p.Role == join.LetterRole {
 		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
 	}

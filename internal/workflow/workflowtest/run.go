@@ -99,7 +99,7 @@ func (r *run) advance(ctx context.Context) {
 			}
 		}
 	}
-	if len(r.inFlight) == 0 && !r.due {
+	if !r.due {
 		r.openMailbox()
 	}
 }

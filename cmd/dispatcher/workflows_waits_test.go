@@ -201,6 +201,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 	names := []string{"order0", "order1", "order2", "order3"}
 	for _, name := range names {
 		i.startRun(t, "order", name, `{"id":"`+name+`"}`)
+		a.link(t, name) // a run that moves to the leader is in its mailbox before it asks, too
 		i.awaitMailbox(t, name)
 	}
 	if _, err := api.Pause(t.Context(), adminapi.Choice{All: true}); err != nil {

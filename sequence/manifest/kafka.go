@@ -2,6 +2,8 @@ package manifest
 
 import (
 	"net"
+	"regexp"
+	"strings"
 	"time"
 )
 
@@ -39,6 +41,8 @@ type KafkaSASL struct {
 	// OAUTHBEARER uses either TokenFile, or TokenURL with a Scope. With TokenURL, UserFile and PasswordFile hold the OAuth client
 	// ID and client secret.
 	TokenFile, TokenURL, Scope string
+	// Extensions holds the SASL extensions of OAUTHBEARER as "name=value", with spaces between them.
+	Extensions string
 	// Region and CredentialsFile are for AWS_MSK_IAM; both may be "".
 	Region, CredentialsFile string
 }
@@ -80,6 +84,7 @@ func kafka(v value) Kafka {
 				"tokenFile":       path(&s.TokenFile),
 				"tokenURL":        path(&s.TokenURL),
 				"scope":           path(&s.Scope),
+				"extensions":      func(v value) { s.Extensions = saslExtensions(v) },
 				"region":          path(&s.Region),
 				"credentialsFile": path(&s.CredentialsFile),
 			})
@@ -118,6 +123,20 @@ const (
 	minRequestBytes = 600_000
 )
 
+var extensionName, extensionValue = regexp.MustCompile(`^[A-Za-z]+$`), regexp.MustCompile(`^[!-~]+$`)
+
+func saslExtensions(v value) string {
+	var pairs []string
+	v.eachField(func(name string, field value) {
+		text := field.str()
+		if !extensionName.MatchString(name) || name == "auth" || isString(field.node) && !extensionValue.MatchString(text) {
+			field.problem("want a name of letters other than auth, and an ASCII value without spaces, such as logicalCluster: lkc-123")
+		}
+		pairs = append(pairs, name+"="+text)
+	})
+	return strings.Join(pairs, " ")
+}
+
 // problem describes a conflict between the fields of a login, or returns "".
 func (s *KafkaSASL) problem() string {
 	user := s.UserFile != "" && s.PasswordFile != ""
@@ -128,6 +147,8 @@ func (s *KafkaSASL) problem() string {
 		return "secret goes with a mechanism"
 	case s.Mechanism != saslBearer && s.TokenFile+s.TokenURL+s.Scope != "":
 		return "tokenFile, tokenURL and scope go with the mechanism OAUTHBEARER"
+	case s.Mechanism != saslBearer && s.Extensions != "":
+		return "extensions go with the mechanism OAUTHBEARER"
 	case s.Mechanism != saslMSK && s.Region+s.CredentialsFile != "":
 		return "region and credentialsFile go with the mechanism AWS_MSK_IAM"
 	case s.Mechanism == saslMSK:

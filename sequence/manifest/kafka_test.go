@@ -10,8 +10,8 @@ func TestKafkaIsReadAsItIsWritten(t *testing.T) {
 	for text, want := range map[string]Kafka{
 		"settled: keep, compression: zstd, maxRequestBytes: 1046528": {Settled: "keep", Compression: "zstd", MaxRequestBytes: 1046528},
 		"sasl: {mechanism: OAUTHBEARER, tokenFile: /t}":              {SASL: KafkaSASL{Mechanism: "OAUTHBEARER", TokenFile: "/t"}},
-		"sasl: {mechanism: OAUTHBEARER, tokenURL: 'https://idp/token', scope: 'a b', userFile: /u, passwordFile: /p}": {SASL: KafkaSASL{
-			Mechanism: "OAUTHBEARER", TokenURL: "https://idp/token", Scope: "a b", UserFile: "/u", PasswordFile: "/p",
+		"sasl: {mechanism: OAUTHBEARER, tokenURL: 'https://idp/token', scope: 'a b', extensions: {x: lkc-1, z: p}, userFile: /u, passwordFile: /p}": {SASL: KafkaSASL{
+			Mechanism: "OAUTHBEARER", TokenURL: "https://idp/token", Scope: "a b", Extensions: "x=lkc-1 z=p", UserFile: "/u", PasswordFile: "/p",
 		}},
 		"sasl: {mechanism: OAUTHBEARER, secret: s}":                                {SASL: KafkaSASL{Mechanism: "OAUTHBEARER", Secret: "s"}},
 		"sasl: {mechanism: AWS_MSK_IAM}":                                           {SASL: KafkaSASL{Mechanism: "AWS_MSK_IAM"}},
@@ -55,6 +55,8 @@ func TestKafkaSaysWhatDoesNotGoTogether(t *testing.T) {
 		"sasl: {mechanism: GSSAPI}":                                  "OAUTHBEARER or AWS_MSK_IAM",
 		"sasl: {mechanism: PLAIN, tokenFile: /t}":                    "go with the mechanism OAUTHBEARER",
 		"sasl: {mechanism: PLAIN, region: eu-west-1}":                "go with the mechanism AWS_MSK_IAM",
+		"sasl: {extensions: {a: b}}":                                 "extensions go with",
+		"sasl: {extensions: {auth: b}}":                              "other than auth",
 		"sasl: {mechanism: OAUTHBEARER}":                             "needs a tokenFile, or a tokenURL",
 		"sasl: {mechanism: OAUTHBEARER, tokenURL: u}":                "needs the client's id and secret",
 		"sasl: {userFile: /u, passwordFile: /p}":                     "go together",

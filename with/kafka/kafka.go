@@ -18,7 +18,7 @@ func Connect(ctx context.Context, k *manifest.Kafka, instance string, logger *sl
 		Brokers: k.Brokers, TLS: k.TLS, CAFile: k.Files.CAFile, CertFile: k.Files.CertFile, KeyFile: k.Files.KeyFile,
 		Mechanism: k.SASL.Mechanism, UserFile: k.SASL.UserFile, PasswordFile: k.SASL.PasswordFile,
 		TokenFile: k.SASL.TokenFile, TokenURL: k.SASL.TokenURL, Scopes: strings.Fields(k.SASL.Scope),
-		Region: k.SASL.Region, CredentialsFile: k.SASL.CredentialsFile,
+		Extensions: strings.Fields(k.SASL.Extensions), Region: k.SASL.Region, CredentialsFile: k.SASL.CredentialsFile,
 		Settled: k.Settled, Compression: k.Compression, MaxRequestBytes: k.MaxRequestBytes,
 		TopicTemplate: k.TopicTemplate, Partitions: k.Partitions, Replicas: k.ReplicationFactor, Retention: k.Retention,
 		Instance: instance, Logger: logger,

@@ -30,6 +30,8 @@ type Config struct {
 	// OAuth 2.0 client credentials endpoint, from which a token for Scopes is requested.
 	TokenFile, TokenURL string
 	Scopes              []string
+	// Extensions are sent with an OAUTHBEARER token (KIP-342), each as "name=value".
+	Extensions []string
 	// Region and CredentialsFile (an AWS shared credentials file) are optional settings for AWS_MSK_IAM. By default, the region
 	// is taken from the broker's host name, and credentials are looked up as the AWS tools do.
 	Region, CredentialsFile string
@@ -182,7 +184,7 @@ func (c *Config) options() *transport.Options {
 func (c *Config) login() transport.Login {
 	return transport.Login{
 		Mechanism: c.Mechanism, UserFile: c.UserFile, PasswordFile: c.PasswordFile, TokenFile: c.TokenFile, TokenURL: c.TokenURL,
-		Scopes: c.Scopes, Region: c.Region, CredentialsFile: c.CredentialsFile,
+		Scopes: c.Scopes, Extensions: c.Extensions, Region: c.Region, CredentialsFile: c.CredentialsFile,
 	}
 }
 

@@ -33,7 +33,7 @@ func (m *bearer) Start(ctx context.Context) (sasl.StateMachine, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return m, bearerResponse(token), nil
+	return m, m.response(token), nil
 }
 
 // Next handles the broker's response, which is empty on success and otherwise gives the reason for the rejection.
@@ -52,14 +52,17 @@ func (m *bearer) drop(shown []byte) bool {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !bytes.Equal(shown, bearerResponse(m.token)) {
+	if !bytes.Equal(shown, m.response(m.token)) {
 		return true // retry, because the cache already holds a newer token
 	}
 	m.until = time.Time{}
 	return m.reused
 }
 
-func bearerResponse(token string) []byte { return []byte("n,,\x01auth=Bearer " + token + "\x01\x01") }
+func (m *bearer) response(token string) []byte {
+	pairs := append([]string{"auth=Bearer " + token}, m.login.Extensions...)
+	return []byte("n,,\x01" + strings.Join(pairs, "\x01") + "\x01\x01")
+}
 
 func (m *bearer) current(ctx context.Context) (string, error) {
 	if m.login.TokenFile != "" {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/segmentio/kafka-go/sasl"
@@ -15,7 +16,7 @@ import (
 // Login holds the SASL settings. kafkabackend.Config documents the fields.
 type Login struct {
 	Mechanism, UserFile, PasswordFile, TokenFile, TokenURL string
-	Scopes                                                 []string
+	Scopes, Extensions                                     []string
 	Region, CredentialsFile                                string
 }
 
@@ -31,7 +32,14 @@ func Mechanisms() []string {
 	return []string{mechanismPlain, "SCRAM-SHA-256", "SCRAM-SHA-512", mechanismBearer, mechanismMSK}
 }
 
+var extension = regexp.MustCompile(`^[A-Za-z]+=[ -~]+$`)
+
 func (l *Login) Validate() error {
+	for i, e := range l.Extensions {
+		if l.Mechanism != mechanismBearer || !extension.MatchString(e) || strings.HasPrefix(e, "auth=") {
+			return fmt.Errorf("kafka: SASL extension %d: OAUTHBEARER and NAME=VALUE are wanted, with a name of letters other than auth", i+1)
+		}
+	}
 	user := l.UserFile != "" && l.PasswordFile != ""
 	switch l.Mechanism {
 	case "":

@@ -3,6 +3,7 @@ package event
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"strings"
 )
 
@@ -37,7 +38,10 @@ func members(body []byte, f func(name string, value json.RawMessage) error) erro
 // SplitBatch returns the first n events of a body in batched mode, undecoded. They alias body. The error wraps ErrInvalid.
 func SplitBatch(body []byte, n int) (events [][]byte, _ error) {
 	s := scanner{bytes.TrimPrefix(body, byteOrderMark), 0}
-	if !json.Valid(s.body) || s.next() != '[' {
+	if !json.Valid(s.body) {
+		return nil, invalid("batch: want a JSON array of events: %s", mistakeIn(s.body))
+	}
+	if s.next() != '[' {
 		return nil, invalid("batch: want a JSON array of events")
 	}
 	for s.at++; s.next() != ']' && len(events) < n; {
@@ -46,6 +50,20 @@ func SplitBatch(body []byte, n int) (events [][]byte, _ error) {
 		}
 	}
 	return events, nil
+}
+
+// mistakeIn says where a batch stops being valid JSON.
+func mistakeIn(batch []byte) string {
+	d := json.NewDecoder(bytes.NewReader(batch))
+	var skipped json.RawMessage
+	if first, _ := d.Token(); first == json.Delim('[') {
+		for n := 1; d.More(); n++ {
+			if err := d.Decode(&skipped); err != nil {
+				return fmt.Sprintf("event %d: %v", n, err)
+			}
+		}
+	}
+	return fmt.Sprint(json.Unmarshal(batch, &skipped))
 }
 
 // scanner walks through JSON that is known to be valid.

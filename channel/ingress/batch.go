@@ -15,7 +15,7 @@ import (
 const maxBatch = 1000
 
 // acceptBatch handles a CloudEvents batch. It validates all events first, and then stores them in order. Each pass decodes the events
-// anew, so that only one decoded event is in memory at a time.
+// anew, so that only few decoded events are in memory at a time.
 func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 	if w, _ := wishOf(x.request); w.any() {
 		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
@@ -60,21 +60,28 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 		}
 		defer release()
 	}
-	allRepeats := len(events) > 0
-	for i, text := range events {
-		e, err := x.decode(text)
+	p := pipeline{x: x, body: b}
+	defer p.confirm() // even after a panic, because the events refer to the body
+	for i := 0; i < len(events) && p.failed == nil; i++ {
+		e, err := x.decode(events[i])
 		if err = cmp.Or(err, x.Dispatcher.Room(x.channel)); err == nil {
-			err = x.enter(e, b, wish{wait: -1}, nil)
-		}
-		allRepeats, x.repeat, x.run = allRepeats && x.repeat, false, ""
-		if err != nil {
-			r := refuse(i, e, "the events before it are stored", err)
-			r.status, r.retryAfter = http.StatusServiceUnavailable, cmp.Or(r.retryAfter, retryAfter)
-			return r
+			p.send(i, e)
+		} else if p.confirm(); p.failed == nil {
+			p.failed = &write{index: i, event: e, err: err}
 		}
 	}
-	x.repeat = allRepeats
+	if p.confirm(); p.failed != nil {
+		r := refuse(p.failed.index, p.failed.event, "the events before it are stored, and later ones may be", p.failed.err)
+		r.status, r.retryAfter = http.StatusServiceUnavailable, cmp.Or(r.retryAfter, retryAfter)
+		return r
+	}
+	x.repeat = len(events) > 0 && p.repeats == len(events)
 	return nil
+}
+
+// isBatch reports whether the request is in batched mode.
+func (x *exchange) isBatch() bool {
+	return strings.HasPrefix(strings.ToLower(x.request.Field("Content-Type")), "application/cloudevents-batch")
 }
 
 // checkInBatch validates one event of a batch without storing it.

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel"
@@ -14,6 +16,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // fullAtThird refuses events with the data 3.
@@ -44,6 +50,7 @@ func TestBatch_IsCheckedWholeAndStoredEventByEvent(t *testing.T) {
 		return f.postWith(" ["+one("a", "1")+" , "+rest+"]", append(pairs, "Content-Type", "application/cloudevents-batch+json")...)
 	}
 	post(one("", "2")).want(t, http.StatusBadRequest, "", "event 2 of 2", "id is missing")
+	post(one("b", "NaN")).want(t, http.StatusBadRequest, "", "event 2: invalid character 'N'")
 	post(one("bad", "2")).want(t, http.StatusForbidden, "", `event 2 of 2 (id "bad")`)
 	post(one(strings.Repeat("i", limit), "2")).want(t, http.StatusRequestEntityTooLarge, "", "event 2")
 	post(strings.Repeat("0,", 999)+"0").want(t, http.StatusRequestEntityTooLarge, "", "1000 events")
@@ -82,4 +89,40 @@ func TestBatch_InGzipStaysWithinMaxBacklog(t *testing.T) {
 	post(2).want(t, http.StatusAccepted, "")
 	f.wantStored(5)
 	f.wantBudgetFree()
+}
+
+func TestBatch_InGzipMayExceedAWorkflowsInput(t *testing.T) {
+	t.Parallel()
+	f := echoWorkflow(t, nil)
+	h := &ingress.Handler{Dispatcher: f.dispatcher, Budget: budget.New(256 << 20), MaxEventBytes: limit, MaxBodyBytes: 2 * workflow.MaxData}
+	body := gzipped(`[{"specversion": "1.0", "id": "a", "source": "/s", "type": "t"}` + strings.Repeat(" ", workflow.MaxData) + "]")
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "http://"+host+"/", strings.NewReader(body))
+	r.Header = http.Header{"Content-Type": {"application/cloudevents-batch+json"}, "Content-Encoding": {"gzip"}}
+	if h.ServeHTTP(w, r); w.Code != http.StatusAccepted {
+		t.Errorf("%d %s", w.Code, w.Body)
+	}
+}
+
+func TestBatch_CountsAgainstThePayloadQuotaWhileItIsStored(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, withPayloads).serve()
+	const quota = 15 * threshold
+	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent, PayloadQuota: quota}); err != nil {
+		t.Fatal(err)
+	}
+	await.For(t, "the quota", func() bool { return f.room.Room("ns", 2*quota) != nil })
+	post := func() answer {
+		return f.postWith(`[{"specversion": "1.0", "id": "a", "source": "/s", "type": "t", "data": "`+strings.Repeat("x", 10*threshold)+`"}]`,
+			"Content-Type", "application/cloudevents-batch+json")
+	}
+	var storing atomic.Bool
+	second := make(chan answer, 1)
+	f.payloads.SetPlan(func(op faultstore.Op, _ string) error {
+		if op == faultstore.Put && !storing.Swap(true) {
+			second <- post()
+		}
+		return nil
+	})
+	post().want(t, http.StatusAccepted, "")
+	(<-second).want(t, http.StatusServiceUnavailable, "5", "quota")
 }

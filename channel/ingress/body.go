@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -206,7 +207,14 @@ func (x *exchange) store(e *event.Event, b *body) error {
 	} else {
 		in.Head, in.Length = e.Data, length
 	}
-	if claims, ok := x.Payloads.(*channel.Claims); ok && b.more {
+	if claims, ok := x.Payloads.(*channel.Claims); ok && !b.more {
+		// Count the data before it is stored, or concurrent requests would all find the same room.
+		metered := claims.Room().Meter(x.channel.Namespace, bytes.NewReader(e.Data), 1)
+		defer metered.Close()
+		if _, err := io.Copy(io.Discard, metered); err != nil {
+			return err
+		}
+	} else if ok {
 		metered := claims.Room().Meter(x.channel.Namespace, &rest, 1)
 		defer metered.Close()
 		in.Rest = metered

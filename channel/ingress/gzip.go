@@ -18,9 +18,9 @@ func (x *exchange) inflates() bool {
 }
 
 // parsesInput reports whether the channel belongs to a workflow that parses its input. Other workflows receive the input unchanged, and
-// decompress it during the run.
+// decompress it during the run. A batch is not an input, but holds many.
 func (x *exchange) parsesInput() bool {
-	return x.channel.IsWorkflow() && (!x.channel.KeepsInput || x.channel.Webhook != nil)
+	return x.channel.IsWorkflow() && (!x.channel.KeepsInput || x.channel.Webhook != nil) && !x.isBatch()
 }
 
 // inflate decompresses the body if needed, and then hides the Content-Encoding header.

@@ -51,7 +51,7 @@ func (b *Backend) MaxPayload() int64 { return int64(b.limits.MaxRecordBytes) + w
 // hits that limit, store removes the limit and retries.
 func (b *Backend) store(ctx context.Context, e entry, r *backend.Record) error {
 	defer b.shards[e.shard].touch()
-	if b.config.Replicas > 1 {
+	if b.config.Replicas > 1 && backend.OnSent(ctx) == nil { // pipelined records arrive together anyway
 		done := b.shards[e.shard].batches.await()
 		defer done()
 	}
@@ -199,6 +199,9 @@ func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) err
 			<-w.answered
 		}
 		return sendError(err)
+	}
+	if sent := backend.OnSent(ctx); sent != nil {
+		sent() // NATS keeps the order of a connection's messages
 	}
 	return p.wait(ctx, n, w, e)
 }

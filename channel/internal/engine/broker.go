@@ -114,6 +114,9 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 		eng.Discard(e)
 		return &route, nil
 	}
+	if len(to) > 1 {
+		ctx = backend.Pipelined(ctx, nil) // the next event of a batch could overtake this event in the later logs
+	}
 	for i := range to {
 		to[i].headers = reservation.appendTo(to[i].headers)
 		// Delete the payload on failure only for the first write (i == 0). After that, a stored record refers to the payload.
@@ -407,5 +410,5 @@ func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Re
 	if s == nil {
 		return nil // drop the event: the workflow that listened for it has just been removed
 	}
-	return eng.Sides.Publish(ctx, s, sidelog.JoinInbox, r)
+	return eng.Sides.Publish(backend.Pipelined(ctx, nil), s, sidelog.JoinInbox, r) // an inbox keeps the order of all its events
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -35,7 +36,8 @@ type pendingWrite struct {
 	record *backend.Record // an event to encode; nil if batch is set
 	batch  []byte          // an encoded batch; nil if record is set
 	size   int
-	alone  bool // must be the only record of its batch
+	alone  bool   // must be the only record of its batch
+	sent   func() // nil unless the record is pipelined; see backend.Pipelined
 
 	offset int64
 	time   int64 // the broker's append time, if the topic uses LogAppendTime
@@ -56,8 +58,10 @@ type producer struct {
 	waiting []*pendingWrite
 	lanes   int // number of running work goroutines
 	closed  bool
-	spare   [][]byte
-	links   []*link
+	// pipelined is the request in flight that has pipelined records. A second request would use another connection, and could overtake it.
+	pipelined *produceRequest
+	spare     [][]byte
+	links     []*link
 }
 
 func (p *producer) add(w *pendingWrite) {
@@ -104,16 +108,21 @@ func (p *producer) work() {
 func (p *producer) take() *produceRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.waiting) == 0 {
+	held := func(w *pendingWrite) bool { return w.sent != nil && p.pipelined != nil }
+	if !slices.ContainsFunc(p.waiting, func(w *pendingWrite) bool { return !held(w) }) {
 		p.lanes--
 		return nil
 	}
 	l := &produceRequest{}
 	at := make(map[Partition]int, 4)
 	sizes := make(map[Partition]int, 4)
-	total := 0
+	total, pipelined := 0, p.pipelined
 	rest := p.waiting[:0]
 	for _, w := range p.waiting {
+		if held(w) {
+			rest = append(rest, w)
+			continue
+		}
 		size, begun := sizes[w.Partition]
 		full := begun && (w.alone || w.batch != nil || size+w.size > MaxBatchBytes || size < 0)
 		takes := w.size
@@ -135,6 +144,9 @@ func (p *producer) take() *produceRequest {
 			l.batches = append(l.batches, partitionBatch{Partition: w.Partition})
 		}
 		l.batches[i].writes = append(l.batches[i].writes, w)
+		if w.sent != nil {
+			pipelined = l
+		}
 		if total += takes; w.alone || w.batch != nil {
 			sizes[w.Partition] = -1
 		} else {
@@ -142,7 +154,7 @@ func (p *producer) take() *produceRequest {
 		}
 	}
 	clear(p.waiting[len(rest):])
-	p.waiting = rest
+	p.waiting, p.pipelined = rest, pipelined
 	if n := len(p.spare); n > 0 {
 		l.buf, p.spare = p.spare[n-1][:0], p.spare[:n-1]
 	}
@@ -315,6 +327,9 @@ func (p *producer) link(ctx context.Context) (*link, error) {
 func (p *producer) recycle(l *produceRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.pipelined == l {
+		p.pipelined = nil
+	}
 	if cap(l.buf) <= 2*requestBytes && len(p.spare) < produceLanes {
 		p.spare = append(p.spare, l.buf)
 	}
@@ -338,7 +353,7 @@ func (p *producer) close() {
 // Produce stores the record of an event, and waits for the confirmation. The record may share a
 // batch with others of its partition.
 func (c *Cluster) Produce(ctx context.Context, to Partition, r *backend.Record) error {
-	return c.write(ctx, &pendingWrite{Partition: to, record: r, size: r.Size() + recordOverhead})
+	return c.write(ctx, &pendingWrite{Partition: to, record: r, size: r.Size() + recordOverhead, sent: backend.OnSent(ctx)})
 }
 
 // write sends w to its partition's leader, and waits for the confirmation.
@@ -349,6 +364,9 @@ func (c *Cluster) write(ctx context.Context, w *pendingWrite) error {
 	}
 	w.done = make(chan struct{})
 	b.services().producer.add(w)
+	if w.sent != nil {
+		w.sent()
+	}
 	select {
 	case <-w.done:
 		return w.err

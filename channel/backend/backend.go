@@ -152,6 +152,9 @@ type Lag struct {
 	Records int64
 	// Oldest is when the oldest unacked record was stored, or zero if there is none.
 	Oldest time.Time
+	// Unread counts the records that no member has received, and that a member of this Backend should get as soon as it has room. A
+	// backend leaves out the records of which it cannot tell.
+	Unread int64
 }
 
 // Publisher appends records.
@@ -194,7 +197,8 @@ type Options struct {
 type Subscription interface {
 	// Receive waits for the next record. A call that ends with an error has
 	// consumed nothing. Errors: the context's, ErrClosed, ErrNotFound (the
-	// group or its log was deleted).
+	// group or its log was deleted), ErrUnavailable (only other processes can
+	// reach the log: finish the received records, close, and subscribe again).
 	Receive(ctx context.Context) (*Delivery, error)
 	// Ack marks a delivery as processed, without waiting for the broker. After an orderly close, an acked record is never
 	// redelivered. Deliveries may be acked in any order, and more than once. An unacked record is redelivered, to this or another

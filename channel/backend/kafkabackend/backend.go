@@ -94,6 +94,8 @@ func (b *Backend) open(ctx context.Context) error {
 	}
 	b.goroutines.Go(b.catalog.reader.Run)
 	b.goroutines.Go(b.refresh)
+	b.goroutines.Go(b.cluster.Watch)
+	b.goroutines.Go(b.watchReach)
 	if err := b.catalog.reader.Sync(ctx); err != nil {
 		return err
 	}

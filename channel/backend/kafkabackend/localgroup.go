@@ -26,6 +26,7 @@ type localGroup struct {
 	members  []*member
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
+	cutOff   bool         // a broker that the group needs does not answer this process; see cutoff.go
 	exited   chan error   // notified once our message about leaving the group is stored
 	leaving  []chan error // notified when the acks from our time as leader are all committed
 
@@ -107,7 +108,7 @@ func (g *localGroup) act(do duties) {
 // wanted reports whether this process needs to be in the group, because it has a subscription or uncommitted acks.
 func (g *localGroup) wanted() bool {
 	switch {
-	case g.err != nil:
+	case g.err != nil, g.cutOff && g.role.status == out:
 		return false
 	case len(g.members) > 0:
 		return true
@@ -124,9 +125,36 @@ func (g *localGroup) wanted() bool {
 
 // removeIfIdle removes the group from peers when nothing is left to do. The caller must hold peers.mu and g.mu.
 func (g *localGroup) removeIfIdle() {
-	if g.role.status == out && g.role.uncommitted == 0 && (len(g.members) == 0 || g.err != nil) && g.b.peers.groups[g.entry.ID] == g {
+	if g.role.status == out && !g.cutOff && g.role.uncommitted == 0 && (len(g.members) == 0 || g.err != nil) && g.b.peers.groups[g.entry.ID] == g {
 		delete(g.b.peers.groups, g.entry.ID)
 	}
+}
+
+// unread returns how many of a partition's unacked records this process should have fetched for the group, and has not.
+func (ps *peers) unread(group string, partition int32, end, unacked int64) (n int64) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	g := ps.groups[group]
+	if g == nil {
+		return 0
+	}
+	if !ps.holdsLease() {
+		return unacked
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if a := g.assigner; a != nil {
+		if a.stage != active || int(partition) >= len(a.cursors) {
+			return unacked
+		}
+		return max(0, end-a.cursors[partition].next)
+	}
+	for _, m := range g.members {
+		if r := m.readers[partition]; r != nil {
+			n += int64(len(r.waiting))
+		}
+	}
+	return n
 }
 
 // review joins the group if this process has subscriptions, and leaves once its work there is done. The caller must hold peers.mu.

@@ -168,6 +168,7 @@ func (b *Backend) lagIn(ctx context.Context, l *logEntry, g *groupEntry, all []t
 		if err != nil {
 			return lag, err
 		}
+		lag.Unread += b.peers.unread(g.ID, int32(i), end, n)
 		if lag.Records += n; lag.Oldest.IsZero() || (oldest.Before(lag.Oldest) && !oldest.IsZero()) {
 			lag.Oldest = oldest
 		}

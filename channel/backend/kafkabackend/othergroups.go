@@ -80,12 +80,16 @@ func (b *Backend) otherGroups(ctx context.Context) (all []otherGroup, err error)
 	if allowed < 0 || allowed&clusterDescribe == 0 {
 		return nil, errGroupsHidden
 	}
-	for _, at := range b.cluster.Brokers() {
+	coordinators, err := b.cluster.Coordinators(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("look for the groups of others: %w", err)
+	}
+	for _, at := range coordinators {
 		answer, err := at.Call(ctx, &listgroups.Request{})
 		if err != nil {
 			// Each broker lists only the groups that it coordinates, so we need an answer from all of them. Otherwise we could delete
-			// records that a group still needs. Even a broker that has left the cluster may hold the only copy of a group's offsets.
-			return nil, fmt.Errorf("look for the groups of others (if that broker is gone for good, restart this process): %w", err)
+			// records that a group still needs.
+			return nil, fmt.Errorf("look for the groups of others: %w", err)
 		}
 		l, _ := answer.(*listgroups.Response)
 		if err := transport.ErrorOf(l.ErrorCode); err != nil {

@@ -41,6 +41,7 @@ func (s *shard) use(size int) {
 func (s *shard) touch() {
 	if !s.touched.Load() { // read first, to avoid contended writes
 		s.touched.Store(true)
+		s.trim.used.Store(true)
 	}
 }
 

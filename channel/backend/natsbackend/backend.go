@@ -45,6 +45,7 @@ type Backend struct {
 	stop    context.CancelCauseFunc // cancels ctx
 	running sync.WaitGroup
 
+	inboxes   inboxConnections
 	spreads   spreads
 	giving    giving
 	consumers knownConsumers
@@ -84,6 +85,9 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 	b.running.Go(b.checkServer)
 	b.running.Go(b.watchQuotas)
 	b.running.Go(b.watchLosses)
+	if c.Server == nil {
+		b.running.Go(b.watchRefusals)
+	}
 	if c.trims() {
 		b.running.Go(b.watchRetention)
 		b.running.Go(b.trim)

@@ -22,7 +22,8 @@ type connection struct {
 	nc     *nats.Conn
 	js     jetstream.JetStream
 
-	mayNotList atomic.Bool // set if the NATS user is not permitted to list connections
+	mayNotList          atomic.Bool // set if the NATS user is not permitted to list connections
+	subscriptionRefused atomic.Bool // set when the server refuses a subscription because of its limit
 }
 
 const (
@@ -30,7 +31,7 @@ const (
 	reconnectFirst = 20 * time.Millisecond
 	reconnectMax   = 500 * time.Millisecond
 	// pingInterval is how often the server is pinged to detect a silently dropped connection.
-	pingInterval = 10 * time.Second
+	pingInterval = 5 * time.Second
 )
 
 // open connects to the server, and calls setUp. With Config.Persist it retries both until they succeed or ctx is done.
@@ -76,13 +77,17 @@ func (c *connection) connect() error {
 		return errors.Join(err, backend.ErrUnavailable)
 	}
 	d.conn.Store(c.nc)
+	c.followMajority(c.nc)
 	c.js, err = jetstream.NewWithAPIPrefix(c.nc, c.config.api(), jetstream.WithDefaultTimeout(c.config.RequestTimeout))
 	return err
 }
 
 // dial opens another client connection to the same servers.
 func (c *connection) dial(name string) (*nats.Conn, error) {
-	d := &dialer{config: c.config, ctx: c.ctx}
+	return c.dialWith(&dialer{config: c.config, ctx: c.ctx}, name)
+}
+
+func (c *connection) dialWith(d *dialer, name string) (*nats.Conn, error) {
 	options, err := c.options(d)
 	if err != nil {
 		return nil, err
@@ -92,6 +97,7 @@ func (c *connection) dial(name string) (*nats.Conn, error) {
 		return nil, fmt.Errorf("connect %s: %w", name, errors.Join(err, backend.ErrUnavailable))
 	}
 	d.conn.Store(nc)
+	c.followMajority(nc)
 	return nc, nil
 }
 
@@ -127,9 +133,13 @@ func (c *connection) options(d *dialer) ([]nats.Option, error) {
 		// While the connection is down a publish fails at once: the caller decides whether to retry.
 		nats.ReconnectBufSize(-1),
 		nats.PingInterval(pingInterval),
-		nats.MaxPingsOutstanding(2),
+		nats.MaxPingsOutstanding(3),
 		nats.Timeout(c.config.RequestTimeout),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
+			if d.records && errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
+				c.subscriptionRefused.Store(true)
+				return
+			}
 			if c.aboutGiving(err) {
 				c.config.Logger.Info("steps begin when their event is stored, and not before: the account has no permission for that", "error", err)
 				return

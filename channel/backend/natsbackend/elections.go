@@ -7,7 +7,7 @@ import (
 )
 
 // Only the leader of a replicated consumer knows its open pull requests and the records sent for them. After an election, a
-// member would wait in vain until it notices the missing heartbeats (pullSilence). To recover sooner, we listen for election
+// member would wait in vain until it gives its requests up (pullSilence). To recover sooner, we listen for election
 // advisories and send new requests at once.
 
 // elections is the subject on which the broker announces elections.
@@ -34,15 +34,20 @@ func (b *Backend) elected(m *nats.Msg) {
 	}
 	b.mu.RUnlock()
 	for _, m := range members {
-		m.mu.Lock()
-		m.forget()
-		if m.order != nil {
-			m.order.doubt()
-		}
-		m.b.rejoin(m) // cancel the old requests, in case the new leader still has them
-		m.ask()
-		m.mu.Unlock()
+		m.pullAnew()
 	}
+}
+
+// pullAnew replaces the member's pull requests, which may be lost together with records that were sent for them.
+func (m *member) pullAnew() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.forget()
+	if m.order != nil {
+		m.order.doubt()
+	}
+	m.b.rejoin(m) // cancel the old requests, in case the broker still has them
+	m.ask()
 }
 
 // cutLast cuts off the last token of a subject.

@@ -14,6 +14,7 @@ import (
 // JetStream API error codes that this package handles (see server/errors.json in nats-server).
 const (
 	codeAccountFull           = 10002
+	codeNoClusterLeader       = 10008
 	codeInsufficientResources = 10023
 	codeMaxConsumers          = 10026
 	codeNoMessage             = 10037

@@ -50,5 +50,8 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 		return backend.Lag{}, nil // no unacked record is left
 	}
 	lag.Oldest = oldest.Stored
+	if !e.Ordered || i.NumAckPending == 0 { // an ordered log's records may be waiting for a busy leader in another process
+		lag.Unread = int64(i.NumPending)
+	}
 	return lag, nil
 }

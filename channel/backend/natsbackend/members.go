@@ -51,7 +51,8 @@ func (b *Backend) isClosed() bool {
 
 // join subscribes to the member's inbox and registers the member for deliveries.
 func (b *Backend) join(m *member) error {
-	sub, err := b.nc.ChanSubscribe(m.inbox+"*", b.deliveries)
+	m.pulls.nc = b.inboxConnection()
+	sub, err := m.pulls.nc.ChanSubscribe(m.inbox+"*", b.deliveries)
 	if err != nil {
 		return err
 	}
@@ -82,16 +83,15 @@ func (b *Backend) rejoin(m *member) {
 	if m.err != nil {
 		return
 	}
-	inbox := b.nc.NewInbox() + "."
-	sub, err := b.nc.ChanSubscribe(inbox+"*", b.deliveries)
+	_ = m.sub.Unsubscribe() // first, because the connection may have no room for another subscription
+	nc, inbox := b.inboxConnection(), b.nc.NewInbox()+"."
+	sub, err := nc.ChanSubscribe(inbox+"*", b.deliveries)
 	if err != nil {
 		return // the connection is closed
 	}
 	b.mu.Lock()
-	old := m.sub
-	delete(b.members, old)
+	delete(b.members, m.sub)
 	b.members[sub] = m
-	m.sub, m.inbox, m.unproven = sub, inbox, time.Now()
+	m.pulls.nc, m.sub, m.inbox, m.unproven = nc, sub, inbox, time.Now()
 	b.mu.Unlock()
-	_ = old.Unsubscribe()
 }

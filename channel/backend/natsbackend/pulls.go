@@ -12,12 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A pull request expires after pullExpires, and the broker sends a heartbeat for it every pullHeartbeat. A request that is silent
-// for pullSilence is presumed lost, which happens when another node of the cluster fails.
 const (
-	pullExpires   = 2 * time.Minute
-	pullHeartbeat = 15 * time.Second
-	pullSilence   = 2*pullHeartbeat + 5*time.Second
+	// A pull request expires after pullExpires. Until then it draws records, even if its process has fallen silent. A request without any
+	// answer for pullSilence is presumed lost, which happens when another node of the cluster fails.
+	pullExpires = 15 * time.Second
+	pullSilence = pullExpires + 5*time.Second
+	// An embedded server falls silent only with its process, so requests last longer there, and get heartbeats.
+	embeddedPullExpires   = 2 * time.Minute
+	embeddedPullHeartbeat = 30 * time.Second
+	embeddedPullSilence   = 2*embeddedPullHeartbeat + 10*time.Second
 	// pullEnding is how long after the end of a request its last records may still arrive.
 	pullEnding = 2 * time.Second
 	// pullLargeExpires is the timeout of a pull request for an oversized record. It can be short, because the record is already stored.
@@ -31,6 +34,7 @@ const maxPulls = 2
 
 // pulls tracks a member's open pull requests, which the broker serves round-robin. It is guarded by member.mu.
 type pulls struct {
+	nc    *nats.Conn // the connection that has the member's inbox
 	open  []pull
 	asked int // records still expected, summed over all open requests
 	last  uint64
@@ -122,7 +126,7 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire gives up on stuck pull requests. If the oldest one gets no more heartbeats, all are presumed lost.
+// expire gives up on stuck pull requests. If the oldest one gets no answer, all are presumed lost.
 func (m *member) expire(now time.Time) {
 	// The broker may have ended a request while we still expect records for it. Those may never come: records carry no request ID, so we
 	// may already have counted them against another request. Drop such a request after pullEnding.
@@ -138,7 +142,7 @@ func (m *member) expire(now time.Time) {
 	}
 	silence := pullSilence
 	if m.b.config.Server != nil {
-		silence *= 2
+		silence = embeddedPullSilence
 	}
 	if p := m.pulls.open; len(p) > 0 && now.Sub(p[0].alive) > silence {
 		m.forget()
@@ -257,19 +261,16 @@ func (m *member) pull(p pull) bool {
 	d := &m.pulls
 	d.last++
 	p.id, p.left, p.alive = d.last, p.batch, time.Now()
-	expires, heartbeat := pullExpires, pullHeartbeat
+	expires, heartbeat := pullExpires, time.Duration(0)
 	switch {
 	case p.large:
-		expires, heartbeat = pullLargeExpires, 0
+		expires = pullLargeExpires
 	case m.b.config.Server != nil:
-		heartbeat *= 2 // fewer heartbeats suffice: an embedded server stalls only when this process does
+		expires, heartbeat = embeddedPullExpires, embeddedPullHeartbeat
 	case m.order != nil:
 		// Make the request expire before our lease does. If this process hangs, the request would otherwise keep drawing records that the
 		// next leader needs.
 		expires = min(expires, m.order.lease.ttl/2)
-		if expires < 2*heartbeat {
-			heartbeat = 0 // use no heartbeat: the broker rejects an interval above half the expiry
-		}
 	}
 	if !m.request(p.id, p.batch, p.bytes, expires, heartbeat) {
 		d.notUntil = time.Now().Add(pullPause)
@@ -293,7 +294,7 @@ func (m *member) request(id uint64, batch, maxBytes int, expires, heartbeat time
 		q = strconv.AppendInt(append(q, `,"idle_heartbeat":`...), int64(heartbeat), 10)
 	}
 	q = append(q, '}')
-	return m.b.nc.PublishRequest(m.b.next+m.stream+"."+m.consumer,
+	return m.pulls.nc.PublishRequest(m.b.next+m.stream+"."+m.consumer,
 		m.inbox+strconv.FormatUint(id, 36), q) == nil
 }
 

@@ -25,6 +25,8 @@ const (
 	// downgradeHold is how long we wait for an older release to start after Downgrade has prepared a rollback. During that time the streams
 	// keep interest retention, which the older release needs.
 	downgradeHold = time.Hour
+	// The pause between two checks of all streams grows with each uneventful round, up to maxCalmRounds.
+	maxCalmRounds = 4
 	// replicaSilence is how long a replica may be silent and still count as present. Replicas contact their leader every second.
 	replicaSilence = 3 * time.Second
 )
@@ -75,6 +77,7 @@ func allCurrent(i *jetstream.StreamInfo) bool {
 // while a stream still has interest retention, which can lose records.
 func (b *Backend) watchRetention() {
 	var warned time.Time
+	calm := 0 // rounds in a row that found no stream with interest retention
 	for pause := time.Duration(0); sleep.For(b.ctx, pause); {
 		pause = b.olderHold() / 6
 		streams, err := b.shardInfos(b.ctx)
@@ -84,7 +87,7 @@ func (b *Backend) watchRetention() {
 		unsafe := 0
 		for _, i := range streams {
 			if i.Config.Retention == jetstream.InterestPolicy {
-				unsafe++
+				unsafe, calm = unsafe+1, 0
 			}
 		}
 		if err = b.findOlder(b.ctx, streams, unsafe > 0); err == nil {
@@ -93,7 +96,8 @@ func (b *Backend) watchRetention() {
 		switch {
 		case b.ctx.Err() != nil:
 		case unsafe == 0 && err == nil:
-			if pause = b.olderHold(); !warned.IsZero() {
+			calm = min(calm+1, maxCalmRounds)
+			if pause = time.Duration(calm) * b.olderHold(); !warned.IsZero() {
 				b.config.Logger.Info("all NATS streams have limits retention now: a node that returns loses no new events")
 				warned = time.Time{}
 			}

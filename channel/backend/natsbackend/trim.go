@@ -34,6 +34,8 @@ const (
 	largeLog = 256 << 10
 	// listPause limits the load of listing consumers. After listing n consumers, trimOnce sleeps for n times this long.
 	listPause = 2 * time.Millisecond
+	// emptySlowdown stretches the pause for an empty stream that this process does not use. Hosted servers charge for traffic.
+	emptySlowdown = 10
 	// trimWarnAfter is how long trimming must keep failing before a warning is logged. Brief failures are normal during elections.
 	trimWarnAfter = time.Minute
 )
@@ -45,6 +47,7 @@ type trimmer struct {
 	mu   sync.Mutex
 	acks map[string]map[uint64]localAck // keyed by consumer and sequence; kept until the ack floor passes them
 
+	used    atomic.Bool  // this process has changed the stream since the last pass
 	growing atomic.Int64 // number of logs that cannot be trimmed; see Backend.Growing
 
 	// Only the Backend.trim goroutine uses the fields below.
@@ -190,8 +193,13 @@ func (t *trimmer) trimIfDue(ctx context.Context) {
 	// A NATS bug can mark a record as acked while we are still working on it, and another process would then purge the record.
 	// trimOnce detects this bug, so run it more often while we have unacked records of a channel's log in this stream.
 	holds := slices.ContainsFunc(t.members, func(m *member) bool { return m.deletions == nil })
-	if since := time.Since(t.last); since >= t.pause || since >= usual && (holds || t.hasAcks()) {
+	pause := t.pause
+	if len(t.logs) == 0 && len(t.members) == 0 && t.failing.IsZero() && !t.used.Load() {
+		pause *= emptySlowdown
+	}
+	if since := time.Since(t.last); since >= pause || since >= usual && (holds || t.hasAcks()) {
 		t.last = time.Now()
+		t.used.Store(false)
 		t.report(t.trimOnce(ctx))
 	}
 	t.members = nil

@@ -162,6 +162,9 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 			return backend.Lag{}, err
 		}
 		found = true
+		if len(members) > 1 {
+			lag.Unread = 0 // during a move, records may wait for older records on the other backend
+		}
 		add(&sum, lag)
 	}
 	if !found {

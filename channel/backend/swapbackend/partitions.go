@@ -95,6 +95,7 @@ func (m partitioned) Lag(ctx context.Context, log, group string) (backend.Lag, e
 
 func add(to *backend.Lag, lag backend.Lag) {
 	to.Records += lag.Records
+	to.Unread += lag.Unread
 	if !lag.Oldest.IsZero() && (to.Oldest.IsZero() || lag.Oldest.Before(to.Oldest)) {
 		to.Oldest = lag.Oldest
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -67,6 +66,8 @@ type Cluster struct {
 
 // Broker is one broker of the cluster, with our connections to it.
 type Broker struct {
+	presence
+
 	c       *Cluster
 	id      int32
 	address string
@@ -146,6 +147,7 @@ func (b *Broker) withLink(ctx context.Context, do func(context.Context, *link) e
 			return err
 		}
 		if err = do(ctx, l); err == nil {
+			b.silent.Store(nil)
 			b.idle <- l // never blocks: idle has the same capacity as slots
 			return nil
 		}
@@ -184,21 +186,10 @@ func (b *Broker) closeIdle() {
 	}
 }
 
-// all returns all brokers, with the configured addresses last.
-func (c *Cluster) all() []*Broker {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var s []*Broker
-	for _, b := range c.brokers {
-		s = append(s, b)
-	}
-	return append(s, c.seeds...)
-}
-
 // AskAny sends msg to one broker after another until one responds.
 func (c *Cluster) AskAny(ctx context.Context, msg protocol.Message) (answer protocol.Message, err error) {
 	var errs []error
-	for _, b := range c.all() {
+	for _, b := range c.candidates() {
 		if answer, err = b.Call(ctx, msg); err == nil {
 			return answer, nil
 		}
@@ -215,7 +206,7 @@ func (c *Cluster) AskController(ctx context.Context, msg protocol.Message) (prot
 	c.mu.Lock()
 	b := c.brokers[c.controller]
 	c.mu.Unlock()
-	if b == nil {
+	if b == nil || b.hasLeft() || b.isSilent() {
 		return c.AskAny(ctx, msg)
 	}
 	return b.Call(ctx, msg)
@@ -304,12 +295,14 @@ func (c *Cluster) learn(m *metadata.Response, result map[string]error) {
 		address := net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port)))
 		old := c.brokers[b.NodeID]
 		if old != nil && old.address != address {
+			old.left.Store(new(time.Now()))
 			c.former = append(c.former, old)
 		}
 		if old == nil || old.address != address {
 			c.brokers[b.NodeID] = c.newBroker(b.NodeID, address)
 		}
 	}
+	c.noteListed(m.Brokers)
 	c.controller = m.ControllerID
 	for _, t := range m.Topics {
 		if result[t.Name] = ErrorOf(t.ErrorCode); t.ErrorCode != 0 {
@@ -332,11 +325,8 @@ func (c *Cluster) learn(m *metadata.Response, result map[string]error) {
 // UnknownToAll reports whether at least one broker answers, and none of them knows the topic. A
 // single broker may lag behind and not know a new topic yet.
 func (c *Cluster) UnknownToAll(ctx context.Context, topic string) bool {
-	c.mu.Lock()
-	brokers := slices.Collect(maps.Values(c.brokers))
-	c.mu.Unlock()
 	answered := false
-	for _, b := range brokers {
+	for _, b := range c.Brokers() {
 		answer, err := b.Call(ctx, &metadata.Request{TopicNames: []string{topic}})
 		if err != nil {
 			continue
@@ -351,14 +341,7 @@ func (c *Cluster) UnknownToAll(ctx context.Context, topic string) bool {
 	return answered
 }
 
-// Brokers returns the brokers of the cluster.
-func (c *Cluster) Brokers() []*Broker {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Collect(maps.Values(c.brokers))
-}
-
-// Size returns how many brokers there are.
+// Size returns how many brokers there are, including brokers that have left.
 func (c *Cluster) Size() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -395,7 +378,7 @@ func (c *Cluster) Leader(ctx context.Context, p Partition) (*Broker, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b := c.brokers[leaders[p.Index]]; b != nil {
+	if b := c.brokers[leaders[p.Index]]; b != nil && !b.hasLeft() {
 		return b, nil
 	}
 	delete(c.leaders, p.Topic)
@@ -408,7 +391,7 @@ func (c *Cluster) Coordinator(ctx context.Context, group string) (*Broker, error
 	id, ok := c.coordinators[group]
 	b := c.brokers[id]
 	c.mu.Unlock()
-	if ok && b != nil {
+	if ok && b != nil && !b.hasLeft() {
 		return b, nil
 	}
 	answer, err := c.AskAny(ctx, &findcoordinator.Request{Key: group})
@@ -461,6 +444,7 @@ func (c *Cluster) Retry(ctx context.Context, topic string, do func() error) erro
 
 // brokerLost drops the cached metadata of the topics that an unresponsive broker leads, because they may have new leaders.
 func (c *Cluster) brokerLost(b *Broker) {
+	b.silent.CompareAndSwap(nil, new(time.Now()))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for topic, leaders := range c.leaders {
@@ -477,7 +461,7 @@ func (c *Cluster) Close() {
 	c.mu.Lock()
 	former := c.former
 	c.mu.Unlock()
-	for _, b := range append(c.all(), former...) {
+	for _, b := range slices.Concat(c.everListed(), c.seeds, former) {
 		b.services().producer.close()
 		b.closeIdle()
 	}

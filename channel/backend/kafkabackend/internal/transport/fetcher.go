@@ -244,6 +244,9 @@ func (f *Fetcher) anyFree(from int) bool {
 
 // poll sends the fetch request, and waits for the answer.
 func (l *lane) poll(life context.Context, requests []fetchTarget) error {
+	if l.f.b.hasLeft() {
+		return errLeft
+	}
 	wait := pollWaits[l.level]
 	ctx, cancel := context.WithTimeout(life, wait+l.f.b.c.timeout)
 	defer cancel()

@@ -204,6 +204,10 @@ func (t *TopicReader) read() error {
 		t.restart(id, t.Replaced)
 	}
 	for {
+		if b.hasLeft() {
+			t.c.Forget(t.Partition.Topic)
+			return errLeft
+		}
 		if l.ended() {
 			return nil
 		}

@@ -32,6 +32,8 @@ func (p *Plan) Text() string {
 	fmt.Fprintf(&b, "\n%s gets %s/s.\n", where, inBytes(p.Written))
 	if l.Broker != Kafka {
 		b.WriteString(p.diskText())
+	} else {
+		b.WriteString(p.topicsText())
 	}
 	if p.Partitions > 1 {
 		fmt.Fprintf(&b, "The busiest channel needs %d partitions.\n", p.Partitions)
@@ -52,6 +54,18 @@ func (p *Plan) Text() string {
 		b.WriteString(wrapped("- "+what, "  "))
 	}
 	return b.String()
+}
+
+// topicsText says how many topics the channels need, because hosted Kafka charges for each.
+func (p *Plan) topicsText() string {
+	// A step's side logs are for retries (4 by default, 10 at most), dead letters and redrives.
+	const own, usualSides, mostSides = 2, 4 + 2, 10 + 2
+	with := func(sides int) string {
+		return inDigits(float64(own + p.Load.Channels*(1+sides) + max(0, p.Partitions-1)))
+	}
+	return wrapped(fmt.Sprintf("Kafka gets %s topics, and about as many groups. Once every step has failed and been redriven, it keeps up to %s, "+
+		"or %s with longer retries. Fewer retries and a deadLetterSink lower that; order, delays, joins and retain add more.",
+		with(0), with(usualSides), with(mostSides)), "")
 }
 
 // width is the maximum line length, in columns.

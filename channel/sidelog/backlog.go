@@ -121,7 +121,7 @@ func sideLogsOf(ctx context.Context, b backend.Admin, groups []Group) ([]string,
 
 // Sum returns the lag of two logs together.
 func Sum(a, b backend.Lag) backend.Lag {
-	a.Records, a.Oldest = a.Records+b.Records, Older(a.Oldest, b.Oldest)
+	a.Records, a.Unread, a.Oldest = a.Records+b.Records, a.Unread+b.Unread, Older(a.Oldest, b.Oldest)
 	return a
 }
 

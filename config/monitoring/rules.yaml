@@ -49,6 +49,13 @@ spec:
       annotations:
         summary: 'an event of {{ $labels.namespace }}/{{ $labels.channel }} has waited for {{ $value | humanizeDuration }}'
         action: '"kubectl sidestep flows -n {{ $labels.namespace }}" says whether the step fails, or is too slow: mend it, or give it more pods'
+    - alert: SidestepStalled
+      expr: max by (namespace, channel, subscription) (sidestep_subscription_stalled) > 0
+      for: 1m
+      labels: {severity: critical}
+      annotations:
+        summary: 'events of {{ $labels.namespace }}/{{ $labels.channel }} are due, but the backend hands out none'
+        action: '"kubectl sidestep flows -n {{ $labels.namespace }}" names the step. Check the servers and limits of the backend, and the log of the dispatcher'
     - alert: SidestepPausedForLong
       expr: max by (namespace, channel, subscription) (sidestep_subscription_paused{channel!~"removed-[0-9a-f]{16}"}) > 0
       for: 24h

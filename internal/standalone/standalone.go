@@ -390,6 +390,7 @@ func (p *process) life() replica.Life {
 		// Addresses are printed only once the servers run, because a client may use them at once.
 		Begun:      p.begun,
 		Ready:      p.replica.Dispatcher.Err,
+		Outages:    p.brokers.pool.Outages,
 		Handlers:   p.handlers(),
 		StepName:   p.stepName,
 		Front:      p.page.Wrap,

@@ -260,7 +260,7 @@ func (p *process) serve(ctx context.Context) error {
 	})
 	who := &viewers{api: p.kube, namespace: p.Namespace, pod: p.Pod}
 	err := r.Serve(serving, replica.Life{
-		Begin: p.begin, Describe: p.describe, Conditions: w.Conditions,
+		Begin: p.begin, Describe: p.describe, Conditions: w.Conditions, Outages: p.resources.pool.Outages,
 		Ready: p.ready, Guard: who.admit, Actors: who.admitActors, Handlers: map[string]http.Handler{dispatcherstatus.Path: status},
 		Run: []func(context.Context){
 			p.mirror.Run,

@@ -75,6 +75,7 @@ type runner struct {
 
 	slots          chan struct{} // the window: one slot per record in flight, and one for the pending fetch
 	inFlight       atomic.Int64
+	askingSince    atomic.Int64 // when the runner began to wait for a record, in Unix nanoseconds; 0 while it handles a record
 	held           atomic.Int64 // bytes of the memory budget used by records in flight
 	stuck          atomic.Int64
 	waiting        atomic.Int64  // tasks that wait in memory
@@ -176,6 +177,9 @@ func (r *runner) subscribe() (err error) {
 	if r.sideLog && !r.ordered() {
 		o.Buffer = sideBuffer
 	}
+	if !r.sideLog {
+		r.asks()
+	}
 	r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, o)
 	if err != nil {
 		r.sub = nil
@@ -239,11 +243,14 @@ func (r *runner) receive() error {
 	if r.ordered() {
 		return r.order.read(r)
 	}
-	for !r.rests() {
+	for r.asks(); !r.rests(); r.asks() {
 		if err := r.admit(); err != nil {
 			return err
 		}
 		rec, err := r.sub.Receive(r.session)
+		if err == nil {
+			r.askingSince.Store(0)
+		}
 		if err == nil && r.sideLog {
 			err = r.awaitDue(rec)
 		}

@@ -40,6 +40,8 @@ type Status struct {
 	Passed, Arrived int64
 	// Unknown is the error from querying the backend for the backlog, or nil.
 	Unknown error
+	// Stalled is set if events are due and the step has room, but this process has received none for a minute.
+	Stalled error
 	// State is the subscription's state in this process.
 	State State
 	// Next is the step to which a pod that hosts both steps may pass this step's answer directly. It is nil if the answer must always
@@ -131,6 +133,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 		})
 	}
 	_ = g.Wait()
+	eng.markStalls(ctx, all)
 	return all, ctx.Err()
 }
 

@@ -24,6 +24,28 @@ tests:
       exp_annotations:
         action: '"kubectl sidestep flows -n shop" says which step, and what it answers. Mend it: events wait, and are tried again'
         summary: 20% of the calls for shop/orders fail
+- name: one dispatcher gets no events
+  interval: 1m
+  input_series:
+  - series: sidestep_subscription_stalled{namespace="shop",channel="orders",subscription="pay",pod="a"}
+    values: 0x9 1x20
+  - series: sidestep_subscription_stalled{namespace="shop",channel="orders",subscription="pay",pod="b"}
+    values: 0x30
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: SidestepStalled
+    exp_alerts: []
+  - eval_time: 11m
+    alertname: SidestepStalled
+    exp_alerts:
+    - exp_labels:
+        channel: orders
+        namespace: shop
+        severity: critical
+        subscription: pay
+      exp_annotations:
+        action: '"kubectl sidestep flows -n shop" names the step. Check the servers and limits of the backend, and the log of the dispatcher'
+        summary: events of shop/orders are due, but the backend hands out none
 - name: an event failed for good
   interval: 1m
   input_series:

@@ -42,13 +42,16 @@ func (p *Pool) Away(id string) error {
 }
 
 // AnyAway reports whether any backend is down.
-func (p *Pool) AnyAway() bool {
+func (p *Pool) AnyAway() bool { return p.Outages() != nil }
+
+// Outages returns an error that names the backends that are down, or nil. It is safe for concurrent use.
+func (p *Pool) Outages() (all error) {
 	for _, id := range p.Swap.Members() {
-		if p.Away(id) != nil {
-			return true
+		if err := p.Away(id); err != nil {
+			all = errors.Join(all, fmt.Errorf("backend %s does not answer, so its events wait and new ones are refused: %w", id, err))
 		}
 	}
-	return false
+	return all
 }
 
 // Watch probes all backends periodically until ctx ends. It calls changed when a backend goes down or recovers.

@@ -56,6 +56,12 @@ func (r *Replica) adminHandler(life *Life) http.Handler {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
+		if life.Outages != nil {
+			if err := life.Outages(); err != nil {
+				fmt.Fprintln(w, "degraded:", err)
+				return
+			}
+		}
 		fmt.Fprintln(w, "ok")
 	})
 	mux.Handle("GET /metrics", r.metricsHandler())

@@ -136,6 +136,8 @@ type Life struct {
 	Run []func(context.Context)
 	// Ready is an extra readiness check that applies after startup. It returns nil if the replica is ready.
 	Ready func() error
+	// Outages, if set, names the backends that are down. They leave the replica ready, or a Service would hide its admin API.
+	Outages func() error
 	// Guard controls access to events at /debug/hops, /debug/dead-letters and /api/v1/. nil admits
 	// every caller of the admin server.
 	Guard Guard

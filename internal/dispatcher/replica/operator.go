@@ -200,7 +200,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 		}
 	}
 	step.InFlight, step.Paused = s.State.InFlight, sub.Paused
-	if err := cmp.Or(s.State.Err, s.Unknown); err != nil {
+	if err := cmp.Or(s.State.Err, s.Unknown, s.Stalled); err != nil {
 		step.Problem = err.Error()
 	}
 	if s.Channel.Moved { // report the moved log instead of a pause, because resuming the step would not help

@@ -323,8 +323,8 @@ func TestReadyzIs503BeforeAndAfterServing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	var why error
-	h := r.adminHandler(&Life{Ready: func() error { return why }})
+	var why, outage error
+	h := r.adminHandler(&Life{Outages: func() error { return outage }, Ready: func() error { return why }})
 	want := func(path string, status int, text string) {
 		t.Helper()
 		w := httptest.NewRecorder()
@@ -337,6 +337,8 @@ func TestReadyzIs503BeforeAndAfterServing(t *testing.T) {
 	want("/healthz", 200, "ok")
 	r.ready.begun.Store(true)
 	want("/readyz", 200, "ok")
+	outage = errors.New("no backend")
+	want("/readyz", 200, "degraded: no backend")
 	why = errors.New("not just now")
 	want("/readyz", 503, "not just now")
 	r.ready.stopping.Store(true)

@@ -57,6 +57,8 @@ var (
 	keptLetters = describe("dead_letters", "Dead letters in the store, as the step has no dead letter sink.")
 	roomUsed    = describe("letter_room_used", "Part of the room for dead letters in the store that is used. At 1 the subscription is paused.")
 	pausedNow   = describe("paused", "1 while the subscription is paused.")
+	stalledNow  = prometheus.NewDesc("sidestep_subscription_stalled",
+		"1 while events are due and the step has room, but this dispatcher has received none for a minute.", bySubscription, nil)
 	waitingRuns = prometheus.NewDesc("sidestep_subscription_waiting_runs",
 		"Runs that wait for a late answer or in a join; they are no part of the lag. Only the dispatcher that leads the join counts them: use max or sum.",
 		[]string{"namespace", "channel", "subscription", "reason"}, nil)
@@ -105,7 +107,7 @@ func (s *SubscriptionMetrics) Run(ctx context.Context) {
 
 // Describe implements prometheus.Collector.
 func (s *SubscriptionMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{lagRecords, oldestAge, waitingNow, laterNow, keptLetters, roomUsed, pausedNow, waitingRuns} {
+	for _, d := range []*prometheus.Desc{lagRecords, oldestAge, waitingNow, laterNow, keptLetters, roomUsed, pausedNow, stalledNow, waitingRuns} {
 		ch <- d
 	}
 }
@@ -130,6 +132,7 @@ func (s *SubscriptionMetrics) Collect(ch chan<- prometheus.Metric) {
 		tell(keptLetters, float64(st.Kept.Records))
 		tell(roomUsed, st.State.DeadLetterFill)
 		tell(pausedNow, oneIf(func() bool { return isPaused(&st) })())
+		tell(stalledNow, oneIf(func() bool { return st.Stalled != nil })())
 		tellWaiting := func(reason string, n int64) {
 			ch <- prometheus.MustNewConstMetric(waitingRuns, prometheus.GaugeValue, float64(n), st.Channel.Namespace, st.Channel.Name, st.Subscription.Name, reason)
 		}

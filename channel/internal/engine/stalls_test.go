@@ -1,0 +1,72 @@
+package engine_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+)
+
+// withholding hands out no records until heals is closed, and reports no error.
+type withholding struct {
+	backend.Backend
+	heals chan struct{}
+}
+
+type withheld struct {
+	backend.Subscription
+	heals chan struct{}
+}
+
+func (b withholding) Subscribe(ctx context.Context, log, group string, o backend.Options) (backend.Subscription, error) {
+	s, err := b.Backend.Subscribe(ctx, log, group, o)
+	return withheld{s, b.heals}, err
+}
+
+func (b withholding) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+	lag, err := b.Backend.Lag(ctx, log, group)
+	lag.Unread = lag.Records
+	return lag, err
+}
+
+func (s withheld) Receive(ctx context.Context) (*backend.Delivery, error) {
+	select {
+	case <-s.heals:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	return s.Subscription.Receive(ctx)
+}
+
+func TestStall_IsReportedOnlyWhileTheStepHasRoom(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		heals := make(chan struct{})
+		w := NewWorld(t, func(c *channel.Config) { c.Backend, c.Window = withholding{c.Backend, heals}, 1 })
+		defer w.Stop()
+		w.Step("http://s0", func(r *egress.Request) egress.Result { time.Sleep(3 * time.Minute); return Accept(r) })
+		table := Sequence(1, channel.Never, nil)
+		w.Apply(table...)
+		after := func(pause time.Duration, what string, want bool) {
+			t.Helper()
+			time.Sleep(pause)
+			if got := w.Status(table[0].Subscriptions[0].Name).Stalled; (got != nil) != want {
+				t.Errorf("%s: %v", what, got)
+			}
+		}
+		after(time.Hour, "idle", false)
+		w.Publish("c0", NewEvent("1"))
+		w.Publish("c0", NewEvent("2"))
+		after(50*time.Second, "early", false)
+		after(15*time.Second, "withheld", true)
+		w.Apply(Pausing(table, "u0")...)
+		after(time.Hour, "paused", false)
+		w.Apply(table...)
+		close(heals)
+		after(2*time.Minute, "busy", false)
+		after(time.Hour, "done", false)
+	})
+}

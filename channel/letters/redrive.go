@@ -54,11 +54,11 @@ func (n *redriveNumbers) next() uint64 {
 // Redrive returns when all letters have been examined. If an error occurs or ctx ends, it finishes the letters in flight, leaves
 // the rest unchanged, and returns the error. report is called for each letter, never concurrently.
 func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, report func(LetterProgress)) error {
-	all := &clearing{choice: c, pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven}
+	all := &clearing{pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven}
 	all.act = func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
 		return st.sendAgain(l, rec, *letter, &c, &all.late)
 	}
-	err := st.clear(ctx, all)
+	err := st.clearInnerFirst(ctx, all, c, 0)
 	if all.progress.at.OrderLost {
 		sleep.For(ctx, RedriveNotice)
 	}
@@ -287,7 +287,9 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	// at once. If a branch reported the failure to its join (InJoin), there is nothing to clear: the client gets the join's answer, not the
 	// branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
-		undo = engine.Reopen(st.Working, letter.Event)
+		run := flow.ContextOf(letter.Event)
+		run.Caller.Workflow = false // a redriven run fetches its inner flow's answer again, as a client does
+		undo = engine.Reopen(st.Working, run.On(letter.Event))
 	}
 	purpose := sidelog.Redriven
 	if engine, ok := st.Engine.(queuer); ok {

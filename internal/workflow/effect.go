@@ -143,6 +143,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			*f.effect = *e
 			e = f.effect
 		}
+		f.called, f.guarded = Wait{Key: e.Key, Target: e.Target}, e.Guarded || e.Once
 		f.effect, f.Unsure = e, f.Unsure || momentOf(at.now) < at.state.UnsureUntil
 	}
 	at.step.Effects = append(at.step.Effects, f.effect)

@@ -64,6 +64,8 @@ type Step struct {
 	OutputFile *File
 	// Fault is an uncaught error. The run does not move past the failed task, so the next Advance retries that task.
 	Fault *Error
+	// Interrupted lists, after a Fault, the calls that the next Advance makes again. Each has its Name, or its Key and Target.
+	Interrupted []Wait
 	// Effects lists all pending requests and events to send. An effect has the same pointer in every Step that lists it.
 	Effects []*Effect
 	// Waits lists the late answers and events that the run is waiting for.
@@ -152,23 +154,27 @@ func (r *Run) advance() Step {
 	}
 	r.ledger.totals, r.ledger.tails = nil, jq.Tails{} // clear these caches, which could keep a rejected result in memory
 	// The run has failed, but may be resumed later. Prepare for that: timeouts must start over, and calls that were waiting for a callback
-	// must be sent again.
+	// must be sent again. So must a call that failed at the same moment, or its old error would end the resumed run.
+	failed := Step{Fault: fault}
 	r.state.Root.walk(func(f *frame) {
 		f.Left, f.clock = 0, nil
-		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
+		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil || f.Failure != nil && !f.guarded {
 			f.forgetEffect()
 		}
 		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // aborted calls have an unknown outcome
+		if f.Result == nil && f.called != (Wait{}) {
+			failed.Interrupted = append(failed.Interrupted, f.called)
+		}
 	})
 	for _, l := range r.state.Mail { // mark buffered events as new again, so that they do not expire before the run is resumed
 		if l.Event != "" {
 			l.Opened = 0
 		}
 	}
-	if fault.Task == "" {
-		return Step{Fault: fault}
+	if fault.Task != "" {
+		failed.Tasks = []string{fault.Task}
 	}
-	return Step{Fault: fault, Tasks: []string{fault.Task}}
+	return failed
 }
 
 // meteredRun implements meter.Run and jq.Signer.

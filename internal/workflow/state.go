@@ -73,6 +73,8 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
+	called    Wait // the task's latest call, which outlasts forgetEffect; see Step.Interrupted
+	guarded   bool // that call's failure may be caught, or the call must not be repeated
 	// Promise is set if the server will answer later, through a callback URL. Asked counts the earlier attempts whose callback failed or
 	// timed out. The count is part of the call's idempotency key, so that each retry gets a new callback URL.
 	Promise *promise `json:"promise,omitempty"`
@@ -111,6 +113,9 @@ func (f *frame) only(input *value) *frame {
 }
 
 func (f *frame) forgetEffect() {
+	if f.Promise != nil {
+		f.called.Name = f.Promise.Name
+	}
 	if f.Promise != nil && f.Promise.Until != 0 {
 		f.Asked, f.Unsure = f.Asked+1, false
 	}

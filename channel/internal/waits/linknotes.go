@@ -50,6 +50,8 @@ type LinkWait struct {
 	Promised time.Time `json:"promised,omitzero"`
 	// Mailbox is the journal key under which a workflow run waits. It is empty if an ordinary step's event waits.
 	Mailbox string `json:"mailbox,omitempty"`
+	// Caller is set if the run waits for a flow that it has called. Older releases leave it empty.
+	Caller flow.Caller `json:"caller,omitzero"`
 	// Task and Within are the name and answer timeout of the waiting task or step. They are copied here in case an edit removes
 	// that task or step.
 	Task   string        `json:"task,omitempty"`

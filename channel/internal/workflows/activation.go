@@ -114,6 +114,7 @@ func (w *activation) work() (o engine.Outcome) {
 	}
 	defer func() { rt.starts.Leave(s.Channel.Namespace, w.fileSpace) }()
 	defer w.noteFailure(&o)
+	defer w.describeFault(&o)
 	if memory.forRun == nil {
 		c, err := t.computerFor(toRun, s, at.Event)
 		if err != nil {
@@ -241,6 +242,9 @@ func (w *activation) runOf(e *event.Event, data []byte, file *workflow.File) (*w
 	p, err := program(w.definition)
 	if err != nil {
 		return nil, err
+	}
+	for _, name := range faultAttributes {
+		e = e.Drop(name)
 	}
 	input := messageOf(e.Drop(flow.TaskAttribute).Drop(unsureAttribute).Drop(failedAttribute), data)
 	input.File = file
@@ -422,7 +426,7 @@ func (w *activation) suspend(o engine.Outcome, attributes ...event.Attribute) en
 const deliverAtAttribute = "deliverat"
 
 func (w *activation) stored() *event.Event {
-	e := w.At().Event.Without(deliverAtAttribute, waits.RunLinksAttribute, triedAttribute, unsureAttribute, endedAttribute)
+	e := w.At().Event.Without(deliverAtAttribute, waits.RunLinksAttribute, triedAttribute, unsureAttribute, endedAttribute).Without(faultAttributes...)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(waits.WakesAttribute) // do not trust a value set by the sender
 	}

@@ -48,7 +48,9 @@ func callerOf(log string, run flow.Run, key string) flow.Caller {
 // waitNote returns a LinkWait that says where the run will wait, so that an answer that comes later can find the run.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
-	n.HostAt(c.step)
+	if n.HostAt(c.step); c.flow() != "" {
+		n.Caller = callerOf(c.flow(), flow.RunOf(c.event), c.key)
+	}
 	return n
 }
 

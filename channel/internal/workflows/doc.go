@@ -15,6 +15,7 @@
 //	history.go     records a run's history; labels.go: the labels of a run that has not started
 //	schedule.go    starts scheduled runs; dryrun.go: simulates calls for "sidestep test"
 //	newest.go      inspects a stored run or updates its definition; overdue.go: events that a dead-lettered run missed
+//	redrive.go     what a dead letter says of its fault, and which old failures a redriven run ignores
 //	migrate.go     decides which waiting runs get the newest definition; migration.go: applies that decision to a run
 //
 // A call gets its own goroutine only if the run must also wait for something else. The activation waits for these goroutines.

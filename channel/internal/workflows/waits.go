@@ -144,6 +144,9 @@ func (w *activation) post(p *join.Piece, e *event.Event, memory *memoryReservati
 	if p.Role != join.AnswerRole && (p.Role != join.LetterRole || isStale(p, e)) {
 		return nil
 	}
+	if old, err := w.isOldFailure(p, e); old || err != nil {
+		return err
+	}
 	l, err := w.signalOf(w.Context(), p, memory)
 	if err == nil {
 		w.run.Post(l)

@@ -62,6 +62,14 @@ do:
       if: .do == "insist"
       try: [{ship: {call: http, with: {method: post, endpoint: '%[1]s/broken'}}}]
       catch: {retry: {delay: PT0.01S, limit: {attempt: {count: 2}}}}
+  - pages:
+      if: .do == "split"
+      metadata: {sidestep.dev/parallel: 8}
+      for: {in: '[range(60) | if . == 27 then "broken" else "print" end]'}
+      do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
+---
+document: {dsl: '1.0.3', namespace: default, name: page, version: '1.0.0'}
+do: [{ocr: {call: http, with: {method: post, endpoint: '%[1]s/{path}'}}}]
 `
 
 // openShop runs the shop flows with the given history setting. The returned function replaces the dispatcher with a new process.
@@ -153,7 +161,7 @@ func (w *session) takesEachBranch() {
 
 func (w *session) tellsTheTruth() {
 	w.t.Helper()
-	w.tells("why many", "many is completed", "!is at", "1100 calls", "calls not shown")
+	w.tells("why many", "many is completed", "!is at", "1100 calls")
 	w.tells("why decline", "decline is faulted", "Declined", "!is completed")
 	w.tells("why sleep", "sleep is waiting", "when it goes on by itself", "!timeout")
 	w.tells("why fail", "dead letter at task ship", "after 3 attempts", " 4 calls")
@@ -165,6 +173,7 @@ func TestRunsAreToldTrulyWithoutHistory(t *testing.T) {
 	w, _ := openShop(t, "{keep: 0s}")
 	w.takesEachBranch()
 	w.tellsTheTruth()
+	w.tells("why many", "calls not shown")
 	w.tells("runs --status all", "History has no such run")
 }
 
@@ -177,6 +186,8 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.tellsTheTruth()
 	restart()
 	w.tellsTheTruth()
+	w.tells("why many", "the calls of 1099 rounds went well", "!many[500]")
+	w.tells("why many --all", "many[500]")
 	w.tells("why plain", "default/order 1.0.0, completed after", "way=plain", "!r-77")
 	w.tells("why plain --data", "charge gave 200", `{"receipt":"r-77"}`)
 	w.tells("why plain -o json", `"state":"done"`, `"status":"completed"`, `"task":"charge"`)
@@ -205,6 +216,20 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.order("hang", http.StatusAccepted)
 	w.until("hang", "runs --reason step")
 	w.tells("cancel hang --yes", "its call at task charge of order")
+}
+
+func TestWhyNamesTheFailedRoundFirst(t *testing.T) {
+	w, restart := openShop(t, "{}")
+	w.order("split", http.StatusBadGateway)
+	w.until(" 0  unfinished\n 2  dead", "runs --count")
+	for range 2 {
+		w.tells("why split", "of order\n  round    pages[27]\n  item     \"broken\"", "the inner run of pages[27] is a dead letter", "rounds went well", "!is completed")
+		out, err := exec.Command(w.sidestep, "why", "split", "--address", w.admin).Output()
+		if err != nil || strings.Count(string(out), "\n") > 40 {
+			t.Errorf("want at most 40 lines, got %v and\n%s", err, out)
+		}
+		restart()
+	}
 }
 
 func TestHistorySaysWhatADamagedDatabaseHasTaken(t *testing.T) {

@@ -47,6 +47,13 @@ const MaxLabels = 8
 // count towards MaxLabels.
 const CaughtLabel = "sidestep.dev/caught"
 
+// RoundAttribute and ItemAttribute are attributes of a dead letter. They name the loop iteration in which its run failed, and hold the start
+// of that iteration's item.
+const (
+	RoundAttribute = "sidestepround"
+	ItemAttribute  = "sidestepitem"
+)
+
 // OtherBranches is the Entry.Branch value that stands for all unfinished branches of the run.
 const OtherBranches = "*"
 
@@ -118,21 +125,22 @@ type StepKind string
 
 // The values of StepKind.
 const (
-	Call       StepKind = "call"        // one attempt to call a service or a flow
-	Emit       StepKind = "emit"        // one attempt to send an event
-	Task       StepKind = "task"        // a task began; these steps trace the run's path
-	Wait       StepKind = "wait"        // the run has begun to wait
-	Answer     StepKind = "answer"      // a late answer arrived
-	Heard      StepKind = "heard"       // an event that the run was listening for arrived
-	Failed     StepKind = "failed"      // an expression failed in one of several racing branches; the others continue
-	Caught     StepKind = "caught"      // a catch clause handled the task's error, and did not retry
-	Recovered  StepKind = "recovered"   // the run resumed after a crash, which may have interrupted the task's call
-	Redriven   StepKind = "redriven"    // the run was resumed from its dead letter
-	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply destination
-	DeadLetter StepKind = "dead-letter" // the run has become a dead letter: in the store, or at the sink in Target
-	Dropped    StepKind = "dropped"     // the run was deleted, by a command or because dead letters are not stored
-	Expired    StepKind = "expired"     // the run's dead letter was deleted for its age or for lack of space
-	Cancel     StepKind = "cancel"      // an operator cancelled the run
+	Call        StepKind = "call"         // one attempt to call a service or a flow
+	Emit        StepKind = "emit"         // one attempt to send an event
+	Task        StepKind = "task"         // a task began; these steps trace the run's path
+	Wait        StepKind = "wait"         // the run has begun to wait
+	Answer      StepKind = "answer"       // a late answer arrived
+	Heard       StepKind = "heard"        // an event that the run was listening for arrived
+	Failed      StepKind = "failed"       // an expression failed in one of several racing branches; the others continue
+	FailedRound StepKind = "failed-round" // the run has failed in this step's Round; Input is the start of the round's item
+	Caught      StepKind = "caught"       // a catch clause handled the task's error, and did not retry
+	Recovered   StepKind = "recovered"    // the run resumed after a crash, which may have interrupted the task's call
+	Redriven    StepKind = "redriven"     // the run was resumed from its dead letter
+	Reply       StepKind = "reply"        // one attempt to post the flow's answer to its reply destination
+	DeadLetter  StepKind = "dead-letter"  // the run has become a dead letter: in the store, or at the sink in Target
+	Dropped     StepKind = "dropped"      // the run was deleted, by a command or because dead letters are not stored
+	Expired     StepKind = "expired"      // the run's dead letter was deleted for its age or for lack of space
+	Cancel      StepKind = "cancel"       // an operator cancelled the run
 )
 
 // The values of Step.For.
@@ -151,6 +159,9 @@ type Step struct {
 	Task string        `json:"task,omitempty"`
 	At   time.Time     `json:"at,omitzero"`
 	Took time.Duration `json:"tookNs,omitempty"`
+	// Round names the loop iteration of a call or answer, such as "pages[27]". Sent is the id of the event that it gave to another flow.
+	Round string `json:"round,omitempty"`
+	Sent  string `json:"sent,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
 	// Times is how often the task started; 0 means once. If a loop starts the same tasks again and again, with no call or wait in between,
@@ -183,7 +194,7 @@ type Step struct {
 	Again bool `json:"again,omitempty"`
 	// Abandoned is set if the run cancelled the call, after a timeout or because another branch won.
 	Abandoned bool `json:"abandoned,omitempty"`
-	// For is what a Wait step is waiting for, such as ForTime. Until is when the wait ends by itself.
+	// For is what a Wait step, or a round's Call, goes on to wait for, such as ForTime. Until is when the wait ends by itself.
 	For   string    `json:"for,omitempty"`
 	Until time.Time `json:"until,omitzero"`
 	// Input is a call's request. Output is what the run received: a response, a callback, or an event that it was listening for.

@@ -3,6 +3,7 @@ package workflow
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
@@ -93,7 +94,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 		}
 		output, err := at.runList(t.tasks, round, inRound.scope)
 		if err != nil || round.Exited {
-			return output, err
+			return output, t.blame(at, round, err)
 		}
 		*round = frame{Round: round.Round + 1, Raw: output}
 		at.chose(LoopRepeats, false)
@@ -108,7 +109,22 @@ type loopItem struct {
 }
 
 func (t forTask) scopeOf(at *activation, round *frame) scope {
-	return at.scope.with(t.item, loopItem{at.frame.Items, round.Round}).with(t.index, round.Round)
+	s := at.scope.with(t.item, loopItem{at.frame.Items, round.Round}).with(t.index, round.Round)
+	s.round = strings.TrimPrefix(s.round+"/"+at.task.name+"["+strconv.Itoa(round.Round)+"]", "/")
+	return s
+}
+
+// blame names the iteration and its item in a fault, unless an inner loop has done so. It returns err.
+func (t forTask) blame(at *activation, round *frame, err error) error {
+	if fault, is := errors.AsType[*Error](err); is && fault.Round == "" {
+		const maxEncoded = 64 << 10 // encoding is not metered, and a catch may get here again and again
+		item := values.Items(at.frame.Items.data)[round.Round]
+		fault.Round, fault.Item = t.scopeOf(at, round).round, "(too large to show)"
+		if e := values.Measure(item, maxEncoded); e.Size() <= maxEncoded && !e.Unfit {
+			fault.Item = faults.Clip(string(values.Encode(item)))
+		}
+	}
+	return err
 }
 
 // resumeAtOnce runs the iterations in parallel, each with the loop's input, and returns their outputs in item order.
@@ -131,7 +147,7 @@ func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 		case errors.Is(err, errWaiting):
 			i++
 		case err != nil:
-			return nil, err
+			return nil, t.blame(at, round, err)
 		default:
 			f.Children = slices.Delete(f.Children, i, i+1)
 			at.chose(LoopRepeats, false)

@@ -20,6 +20,8 @@ type Effect struct {
 	Key string
 	// Task is the path of the workflow task that makes this call, such as "deliver/both/ship".
 	Task string
+	// Round names the iterations of the loops around the task, such as "pages[27]/lines[0]".
+	Round string
 	// Guarded is true if the run might continue after this call fails: a try may catch the error, or a competing branch of a fork may
 	// succeed. See Run.DealsWith.
 	Guarded bool
@@ -122,7 +124,7 @@ func (b effectBody) resume(at *activation) (*value, error) {
 	}
 	if f.effect == nil || f.stale {
 		e := &Effect{
-			Key: at.scope.key, Task: at.scope.task, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
+			Key: at.scope.key, Task: at.scope.task, Round: at.scope.round, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}

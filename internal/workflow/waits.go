@@ -152,7 +152,7 @@ func (at *activation) takeMail(names ...string) *Mail {
 		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxMail):], l.Event)
 	}
 	if r.Took != nil {
-		r.Took(at.scope.task, &l.Mail)
+		r.Took(at.scope.task, at.scope.round, &l.Mail)
 	}
 	return &l.Mail
 }

@@ -115,6 +115,9 @@ func (c *coder) entry(e *history.Entry) {
 	for i := 0; i < len(e.Steps) && !c.atEnd(); i++ {
 		c.travel(&e.Steps[i])
 	}
+	for i := 0; i < len(e.Steps) && !c.atEnd(); i++ {
+		c.texts(&e.Steps[i].Round, &e.Steps[i].Sent)
+	}
 }
 
 func (c *coder) travel(s *history.Step) {
@@ -140,6 +143,9 @@ func (c *coder) tapedStep(s *history.Step) {
 	}
 	if !c.atEnd() {
 		c.travel(s)
+	}
+	if !c.atEnd() {
+		c.texts(&s.Round, &s.Sent)
 	}
 }
 

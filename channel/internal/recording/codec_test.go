@@ -78,9 +78,9 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 
 func TestDecode_ReadsTheEntriesOfOlderReleases(t *testing.T) {
 	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
-	// The last 7 bytes encode Step.ColdStart, Step.Pod, Entry.Labelled, Step.Queued and how the event came.
+	// The last 9 bytes encode Step.ColdStart, Step.Pod, Entry.Labelled, Step.Queued, how the event came, Step.Round and Step.Sent.
 	// The 2 before them encode Step.Caller and Entry.Files.
-	for _, newer := range []int{3, 4, 7, 9} {
+	for _, newer := range []int{2, 5, 6, 9, 11} {
 		var c coder
 		c.put(entryTag, func() {
 			c.entry(&want[0])

@@ -99,6 +99,12 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	if c.flow() != "" && !e.Detached {
 		step.Caller = callerOf(c.flow(), flow.RunOf(c.event), c.key).ID
 	}
+	if step.Round = e.Round; e.Round != "" && c.flow() != "" {
+		step.Sent = history.Fit(c.event.ID)
+	}
+	if e.Round != "" && c.promise != nil {
+		step.For = history.ForAnswer
+	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is { // the error came from a called flow or from authentication
 		res.Err = fault
 	} else if c.abandoned && res.Err != nil {
@@ -156,7 +162,7 @@ func (w *activation) recordEmit(effect *workflow.Effect, e *event.Event, err err
 	if w.page == nil {
 		return
 	}
-	step := history.Step{Kind: history.Emit, Task: effect.Task, At: time.Now(), Target: w.step.Workflow.Broker, Attempt: 1, Input: w.page.DataOf(e)}
+	step := history.Step{Kind: history.Emit, Task: effect.Task, Round: effect.Round, At: time.Now(), Target: w.step.Workflow.Broker, Attempt: 1, Input: w.page.DataOf(e)}
 	if step.Error = w.page.ErrorOf(&egress.Result{Err: err}); err == nil {
 		step.Status = http.StatusAccepted
 	}
@@ -164,8 +170,8 @@ func (w *activation) recordEmit(effect *workflow.Effect, e *event.Event, err err
 	w.tapeStep()
 }
 
-func (w *activation) recordSignal(task string, l *workflow.Mail) {
-	step := history.Step{Kind: history.Answer, Task: task, At: w.now(), Output: w.dataOf(&l.Message)}
+func (w *activation) recordSignal(task, round string, l *workflow.Mail) {
+	step := history.Step{Kind: history.Answer, Task: task, Round: round, At: w.now(), Output: w.dataOf(&l.Message)}
 	switch {
 	case l.Event != "":
 		step.Kind = history.Heard
@@ -214,6 +220,9 @@ func (w *activation) recordStep(step *workflow.Step) {
 	case w.page == nil, w.waitsRecorded, step.Output != nil, len(step.Effects) > 0:
 	case step.Fault != nil:
 		w.page.Raised(engine.FirstTask(step.Tasks))
+		if f := step.Fault; f.Round != "" {
+			w.page.Add("", history.Step{Kind: history.FailedRound, Task: f.Task, Round: f.Round, At: w.now(), Input: w.page.Data("text/plain", []byte(f.Item), nil)})
+		}
 	default:
 		for _, task := range step.Tasks {
 			what, until := history.ForTime, step.Wake

@@ -1,6 +1,7 @@
 package workflows
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
@@ -10,10 +11,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // faultAttributes describe a dead letter's fault. They are removed when the run goes on.
-var faultAttributes = []string{letters.InnerAttribute}
+var faultAttributes = []string{letters.InnerAttribute, history.RoundAttribute, history.ItemAttribute}
 
 // describeFault sets the faultAttributes of a run's dead letter.
 func (w *activation) describeFault(o *engine.Outcome) {
@@ -32,7 +35,8 @@ func (w *activation) describeFault(o *engine.Outcome) {
 	if letter.Event == nil {
 		letter = w.At().Position
 	}
-	for i, value := range []string{string(inner)} {
+	fault := cmp.Or(w.intake.step.Fault, new(workflow.Error))
+	for i, value := range []string{string(inner), fault.Round, fault.Item} {
 		if name := faultAttributes[i]; value != letter.Event.Get(name) {
 			if letter.Event = letter.Event.Without(name); value != "" {
 				letter.Event = letter.Event.With(event.Attribute{Name: name, Value: value})

@@ -70,6 +70,10 @@ type Hop struct {
 	// run's previous Hop. It is truncated if it is very long.
 	Task  string  `json:"task,omitempty"`
 	Began []Begun `json:"began,omitempty"`
+	// Round and Sent are as in history.Step. Promised is set if the round's call is answered later.
+	Round    string `json:"round,omitempty"`
+	Sent     string `json:"sent,omitempty"`
+	Promised bool   `json:"-"`
 	// Abandoned is set if the workflow cancelled the call because it no longer needs the answer.
 	Abandoned bool `json:"abandoned,omitempty"`
 	// Final is set if the attempt failed and will not be retried.
@@ -191,11 +195,32 @@ type Event struct {
 	Now []Now `json:"now,omitempty"`
 	// Run is set if the hops are from history.
 	Run *ToldRun `json:"run,omitempty"`
+	// Folded is set for a run of which many rounds went well. Inner is set if a round of another run has started this one.
+	Folded *Folded `json:"folded,omitempty"`
+	Inner  *Inner  `json:"inner,omitempty"`
+}
+
+// Folded is a run's timeline without the rounds in which no call failed. Text stands for those rounds.
+type Folded struct {
+	Hops []Hop  `json:"hops"`
+	Text string `json:"text"`
+}
+
+// Inner says which run (its history.Key.Run) has started an inner run, and if known, in which round and with which event.
+type Inner struct {
+	Of    string `json:"of"`
+	Round string `json:"round,omitempty"`
+	Sent  string `json:"sent,omitempty"`
+	// Folded is set if the inner run is folded away with its round.
+	Folded bool `json:"folded,omitempty"`
 }
 
 // ToldRun holds the details that history records about a run, other than its hops.
 type ToldRun struct {
 	history.Summary
+	// Round is the loop iteration in which the run has failed. Item is the start of its item, which counts as data.
+	Round string `json:"round,omitempty"`
+	Item  string `json:"item,omitempty"`
 	// Tasks lists the tasks of the run's last workflow definition. HasData is set if history stores the run's data.
 	Tasks   []Task        `json:"tasks,omitempty"`
 	HasData bool          `json:"hasData,omitempty"`

@@ -49,6 +49,8 @@ type RecordedRun struct {
 	// NextEntries is set if the run has more entries than fit in this response. Pass it as Choice.After to fetch a page of them. The first
 	// response for a long run leaves out the middle. Paging then restarts at the first entry, so discard the entries of that response.
 	NextEntries string `json:"nextEntries,omitempty"`
+	// StartedBy is the history.Step.Sent of the call that started this run, if the response has that call.
+	StartedBy string `json:"startedBy,omitempty"`
 	// Whole keeps the timeline from being shortened. A client sets it after reading all pages of entries.
 	Whole bool `json:"-"`
 	// Tasks lists the tasks of the last definition that a workflow run followed.

@@ -263,6 +263,9 @@ func (a *app) flowRow(step *flowStep, name int) string {
 
 // remarks returns the extra lines to print under a step's row, such as limits and waiting runs.
 func remarks(step *flowStep) (all []string) {
+	if step.Workflow && step.Calls > 0 {
+		all = append(all, "rate, failures and time are of its calls, not of its runs")
+	}
 	if step.Removed {
 		all = append(all, "left over from an edit or a deletion: this row goes when its events have moved on")
 	}

@@ -38,7 +38,7 @@ func (a *app) whyCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&source, "source", "", "the event's source, if several have its id")
 	c.Flags().BoolVar(&data, "data", false, "add what the run and its calls got and gave, if history keeps that")
-	c.Flags().BoolVar(&all, "all", false, "show all calls of a long run in history, not only both ends")
+	c.Flags().BoolVar(&all, "all", false, "show all calls and rounds of a long run in history")
 	return c
 }
 
@@ -55,7 +55,11 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 		}
 		return all
 	}
-	if err := a.printNow(named(seen.Stored), nil); err != nil {
+	first, last := named(seen.Stored), []adminapi.Now(nil)
+	if addFailedItems(ctx, f, choice, &seen) {
+		first, last = last, first
+	}
+	if err := a.printNow(first, nil); err != nil {
 		return err
 	}
 	var repeats []*adminapi.Event // the latest first
@@ -65,18 +69,27 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 			repeats = append(repeats, e)
 			continue
 		}
+		if e.Inner != nil && !a.asJSON() {
+			continue
+		}
 		if i > 0 && seen.Events[i-1].Run != nil && !a.asJSON() {
 			a.screen.Printf("\n")
 		}
 		if err := a.printNow(named(e.Now), e); err != nil {
 			return err
 		}
-		if e.Cut && e.Run != nil && !all && !a.asJSON() {
+		if (e.Cut || e.Folded != nil) && e.Run != nil && !all && !a.asJSON() {
 			a.screen.Printf("\n--all shows every call.\n")
 		}
 		if data {
 			a.printData(e)
 		}
+		if err := a.printInner(e, seen.Events, data); err != nil {
+			return err
+		}
+	}
+	if err := a.printNow(last, nil); err != nil {
+		return err
 	}
 	if err := a.printRepeats(id, repeats, len(repeats) == len(seen.Events)+len(seen.Stored)); err != nil {
 		return err
@@ -298,6 +311,10 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 	for i := range all {
 		n := &all[i]
 		s.Printf("%s\n", a.headline(n))
+		if e != nil && e.Run != nil && i == 0 {
+			field("round", e.Run.Round)
+			field("item", e.Run.Item)
+		}
 		for _, failure := range n.Caught {
 			field("caught", failure)
 		}

@@ -57,6 +57,51 @@ func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adm
 	return nil
 }
 
+// addFailedItems reports whether a run has failed in a round, and takes the round's item from its dead letter if the user may see data.
+func addFailedItems(ctx context.Context, f *Fleet, c adminapi.Choice, seen *adminapi.Seen) (failed bool) {
+	for i := range seen.Events {
+		r := seen.Events[i].Run
+		if r == nil || r.Round == "" {
+			continue
+		}
+		failed, c.Namespace, c.Channel, c.Source = true, r.Namespace, r.Namespace+"/"+r.Flow, r.Source
+		letters, _ := one(f, func(d Dispatcher) ([]adminapi.DeadLetter, error) { return d.DeadLetters(ctx, c, true) })
+		letters = slices.DeleteFunc(letters, func(l adminapi.DeadLetter) bool { return l.Attributes[history.RoundAttribute] != r.Round })
+		if len(letters) == 1 { // several would be of different runs with one id
+			r.Item = cmp.Or(r.Item, letters[0].Attributes[history.ItemAttribute])
+		}
+	}
+	return failed
+}
+
+// printInner prints the runs that the rounds of outer have started, each under its round's name.
+func (a *app) printInner(outer *adminapi.Event, all []adminapi.Event, data bool) error {
+	for i := range all {
+		e := &all[i]
+		if a.asJSON() || outer.Run == nil || e.Inner == nil || e.Inner.Of != outer.Run.Run || e.Inner.Folded {
+			continue
+		}
+		now := slices.Clone(e.Now)
+		covered := e.Hops[0].Namespace == outer.Run.Namespace && slices.ContainsFunc(outer.Now, func(n adminapi.Now) bool { return n.Letter != "" })
+		for k := range now {
+			if now[k].ID = "the inner run of " + cmp.Or(e.Inner.Round, "a round"); covered {
+				now[k].Letter = "" // offer only the outer run's redrive, which covers this letter
+			}
+		}
+		a.screen.Printf("\n")
+		if err := a.printNow(now, e); err != nil {
+			return err
+		}
+		if data && e.Run != nil {
+			a.printData(e)
+		}
+		if err := a.printInner(e, all, data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // whyLine is one line of the output of "why -o json".
 type whyLine struct {
 	adminapi.Now

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -119,6 +120,8 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		told = told[last+1:]
 	}
 	var size byteCounter
+	var callers []string        // of each run in found.Runs
+	sent := map[string]string{} // by caller
 	for i := range told {
 		if size >= pageBytes {
 			found.More, found.Next = true, told[i-1].Cursor
@@ -126,6 +129,7 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		}
 		switch run, err := s.Run(ctx, told[i].Key); {
 		case err == nil:
+			callers = append(callers, callersIn(run, sent))
 			shown := a.shown(run, data)
 			if run.Omitted > 0 {
 				shown.NextEntries = told[i].Cursor + entriesSeparator + "0"
@@ -139,7 +143,23 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 			return found, err
 		}
 	}
+	for i, caller := range callers {
+		found.Runs[i].StartedBy = sent[caller]
+	}
 	return found, nil
+}
+
+// callersIn returns the caller of a run, and adds the run's own calls of flows to sent.
+func callersIn(run *history.Run, sent map[string]string) (caller string) {
+	for _, e := range run.Entries {
+		caller = cmp.Or(caller, e.Caller)
+		for _, s := range e.Steps {
+			if s.Caller != "" {
+				sent[s.Caller] = s.Sent
+			}
+		}
+	}
+	return caller
 }
 
 // entriesSeparator joins the two parts of a cursor that points inside a run: the run's cursor, and how many entries to skip.
@@ -175,7 +195,7 @@ func (n *byteCounter) Write(p []byte) (int, error) {
 // out.
 func runsToShow(ctx context.Context, s history.Store, c adminapi.Choice) (told []history.Summary, more bool, _ error) {
 	c.Limit, c.After = adminapi.MaxListed, ""
-	ofFlow := make(map[[2]string]int)
+	ofFlow, hasDead := make(map[[2]string]int), make(map[[2]string]bool)
 	for range history.MaxLimit / c.Limit {
 		listed, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{}))
 		for _, r := range listed {
@@ -183,7 +203,10 @@ func runsToShow(ctx context.Context, s history.Store, c adminapi.Choice) (told [
 				continue
 			}
 			of := [2]string{r.Namespace, r.Flow}
-			if ofFlow[of]++; ofFlow[of] > maxShownPerFlow || len(told) == maxShown {
+			// Show a flow's latest dead run in any case: later rounds of a loop must not push the failed round off the list.
+			latestDead := r.Status == history.Dead && !hasDead[of]
+			hasDead[of] = hasDead[of] || latestDead
+			if ofFlow[of]++; ofFlow[of] > maxShownPerFlow && !latestDead || len(told) == maxShown {
 				more = true
 			} else {
 				told = append(told, r)

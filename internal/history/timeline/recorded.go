@@ -123,7 +123,16 @@ func (t *hopBuilder) step(s *history.Step) {
 	h.Took, h.Dest, h.Input, h.Output = s.Took, s.Target, s.Input, s.Output
 	h.Pause, h.Abandoned, h.ColdStart, h.Queued, h.Pod = s.Pause, s.Abandoned, s.ColdStart, s.Queued, s.Pod
 	h.Travel, h.Reference, h.Bytes = s.Travel, s.Reference, s.Bytes
+	h.Round, h.Sent, h.Promised = s.Round, s.Sent, s.Kind == history.Call && s.For != ""
+	if s.Kind == history.Redriven {
+		t.run.Round, t.run.Item = "", ""
+	}
 	switch s.Kind {
+	case history.FailedRound:
+		if t.run.Error != nil {
+			t.run.Round, t.run.Item = s.Round, string(cmp.Or(s.Input, new(history.Data)).Body)
+		}
+		return
 	case history.Task:
 		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})
 		return

@@ -54,7 +54,10 @@ func (d *Drawer) Draw(j *Journey) string {
 			took: j.Accepted, to: d.Sign("▸ ", "> ") + Place(j.Channel), status: "202", how: "to the log", paint: d.Blue,
 		})
 	}
-	begin := j.begin()
+	begin, folded := j.begin(), j.Folded
+	if folded != nil {
+		j = &Journey{Hops: folded.Hops, Recorded: j.Recorded}
+	}
 	for i := range j.Hops {
 		if i > 0 && sameJoining(&j.Hops[i-1], &j.Hops[i]) {
 			continue
@@ -71,6 +74,9 @@ func (d *Drawer) Draw(j *Journey) string {
 		if h := &j.Hops[i]; j.Recorded && h.Status == 0 && h.Failed() && !h.Abandoned && (i == 0 || j.Hops[i-1].Why != h.Why) {
 			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim(terminal.Text(h.Why))) // there is no HTTP status, so print the reason
 		}
+	}
+	if folded != nil {
+		fmt.Fprintf(&b, "  %*s  %s\n", d.layout().clock, "...", d.Dim(terminal.Text(folded.Text)))
 	}
 	d.outcome(&b, &t, j.Recorded)
 	return b.String()
@@ -104,7 +110,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 			r.remark, r.short = "stored, and goes on from here", "stored, goes on"
 		}
 	case isTaskCall(h) && !recorded, h.Travel == "" && h.Leg == adminapi.ToStep:
-		r.how = "call"
+		r.how = cmp.Or(terminal.Text(h.Round), "call")
 	case h.Leg == adminapi.ToDeadLetter:
 		r.how, r.paint = "dead letter", d.Yellow
 	case h.Leg != adminapi.ToStep:

@@ -33,6 +33,16 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
+	for _, outer := range runs {
+		for i, r := range runs {
+			if r != outer && r.startedBy != "" && r.Run.Entry() == outer.Run.Entry() {
+				outer.adopt(&told[i], r.startedBy)
+			}
+		}
+		for i := range seen.Events {
+			outer.adopt(&seen.Events[i], "")
+		}
+	}
 	// Show the most recently posted event first. If one event started several runs, show the runs in the order in which they started.
 	posted := make(map[string]time.Time)
 	for _, r := range runs { // runs are sorted latest first, so the earliest start wins
@@ -50,6 +60,8 @@ type joined struct {
 	calls     map[callKey]int // the index of each call's hop
 	positions []adminapi.Now
 	whole     bool
+	startedBy string
+	rounds    rounds
 }
 
 // callKey matches a call in history to a recent call. It includes the status because branches may start calls in the same microsecond.
@@ -61,7 +73,9 @@ type callKey struct {
 func keyOf(h *adminapi.Hop) callKey { return callKey{h.Start.UnixMicro(), h.Status} }
 
 func join(r *adminapi.RecordedRun) *joined {
-	j := &joined{Event: OfRecorded(r), calls: make(map[callKey]int), whole: r.Whole}
+	uncut := *r
+	uncut.Whole = true // joined.event shortens the timeline, after it has counted the rounds
+	j := &joined{Event: OfRecorded(&uncut), startedBy: r.StartedBy, calls: make(map[callKey]int), whole: r.Whole}
 	for i := range j.Hops {
 		if h := &j.Hops[i]; h.IsCall() {
 			j.calls[keyOf(h)] = i
@@ -208,7 +222,8 @@ func (r *joined) event() adminapi.Event {
 	if len(positions) > 0 {
 		r.Now, positions[0].Caught = positions, end.Caught
 	}
-	if !r.whole {
+	if r.rounds = roundsOf(&r.Event); !r.whole {
+		r.Folded = r.rounds.fold(r.Hops)
 		r.Shorten()
 	}
 	return r.Event

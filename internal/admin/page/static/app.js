@@ -374,20 +374,23 @@ function drawEvents() {
 }
 
 function drawEvent() {
-  const found = now.seen.events ?? []
+  const ways = now.seen.events ?? []
+  const found = ways.filter(way => !way.inner)
   const id = here().query.get("id") ?? ""
   if (!now.known) return head(id, "Asking the dispatcher ...")
   head(id, found.length > 1 ? `It went ${found.length} ways: it has entered several flows, or was sent again.` : found[0]?.run ? `A run of ${found[0].run.flow} in ${found[0].run.namespace}.` : "The way of one event.")
   const stored = now.seen.stored ?? []
-  const open = [...stored, ...found.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
+  const open = [...stored, ...ways.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
   const width = view.clientWidth - 38
   const run = found[0]?.run
   const none = !found.length && !stored.length
-  const how = { width, task: here().query.get("task") ?? "", payloads: now.session.payloads, letters: now.letters }
+  const how = { width, task: here().query.get("task") ?? "", payloads: now.session.payloads, letters: now.letters, ways }
+  const inStore = stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored), workflow.waysOf([], stored, width))
   show(view,
     warnings(now.seen.reach, run ? Date.parse(run.started) : none ? -Infinity : Infinity, Date.parse(run?.ended ?? "") || Infinity),
-    stored.length > 0 && h("article", { class: "way", "data-key": "stored" }, fates(stored), workflow.waysOf([], stored, width)),
+    !run?.round && inStore,
     found.map(way => timeline(way, how)),
+    run?.round && inStore,
     open && h("p", { class: "acts" }, runs.cancelButton({ id, source: here().query.get("source") ?? "" })),
     now.seen.next && h("p", { class: "pages" }, h("a", { href: withQuery({ after: now.seen.next }) }, "Older")),
     run && h("p", { class: "hint" }, now.seen.more && "More runs have this id. ", h("a", { href: `#runs?${new URLSearchParams({ find: id })}` }, "All runs with this id")),

@@ -127,6 +127,7 @@ export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is
  * @property {string} task the task whose attempts are shown
  * @property {boolean} payloads whether payloads may be shown
  * @property {DeadLetter[]} letters the dead letters with this event's id
+ * @property {Way[]} ways all ways with this event's id
  */
 
 const panelWidth = 440
@@ -145,11 +146,31 @@ function recorded(way, { width, task, payloads }) {
 }
 
 /**
+ * Makes one line that can be opened.
+ * @param {string} name
+ * @param {string} text
+ * @param {boolean} open
+ * @param {...HTMLElement} content
+ */
+const fold = (name, text, open, ...content) => h("details", { class: "fold", "data-key": name, open }, h("summary", null, text), content)
+
+/**
+ * Draws a run that a round has started.
  * @param {Way} way
  * @param {How} how
  */
+function innerRun(way, how) {
+  const fate = (way.now ?? []).map(now => `${stateName(now.state)}, ${now.text}${further(now)}`).join("; ")
+  return fold(`inner ${hopsOf(way)[0].start}`, `inner run of ${way.inner?.round ?? "a round"}: ${fate}`, false, timeline(way, { ...how, width: how.width - 38 }))
+}
+
+/**
+ * @param {Way} way
+ * @param {How} how
+ * @returns {HTMLElement}
+ */
 export function timeline(way, how) {
-  const { run } = way
+  const { run, folded } = way
   const hops = hopsOf(way)
   const first = hops[0]
   const begin = Date.parse(first.start)
@@ -166,34 +187,45 @@ export function timeline(way, how) {
     ...cut.map(p => h("i", { class: "pause", style: { left: `${at(p.from)}%`, width: `${at(p.to) - at(p.from)}%` } })),
   ]
   const trace = hops.find(hop => hop.trace)?.trace ?? ""
+  const inner = how.ways.filter(one => run && one.inner?.of === run.run)
+  const shown = folded ? [...folded.hops, ...way.underWay ?? []] : hops
+  const unplaced = inner.filter(one => !(one.inner?.folded ? hops : shown).some(hop => hop.sent === one.inner?.sent))
+  const letters = how.letters.filter(l => way.now?.some(now => now.letter === l.id && now.subscription === l.subscription)).slice(0, 3)
+  const item = run?.item ?? (letters.length === 1 ? letters[0].attributes?.sidestepitem : undefined)
+  /** @param {Hop[]} rows */
+  const lanes = rows => h("div", { class: "lanes" },
+    h("p", { class: "axis", "aria-hidden": "true" }, h("span", null,
+      marks.map(t => h("i", { style: { left: `${t.x}%` } }, t.text)),
+      cut.map(p => h("i", { class: "gap", style: { left: `${(at(p.from) + at(p.to)) / 2}%` } }, brief(p.to - p.from))))),
+    h("ol", { class: "timeline", "aria-label": "Its way" }, rows.map((hop, i) => {
+      const from = at(Date.parse(hop.start))
+      return h("li", { class: kind(hop), "data-key": i },
+        hop.omitted && h("span", { class: "omitted" }, `${count(hop.omitted, "call")} not shown`, run && ': see "sidestep why --all"'),
+        where(hop, run),
+        h("span", { class: "track", "aria-hidden": "true" }, ground.map(g => g.cloneNode()),
+          h("i", { class: "bar", style: { left: `${from}%`, width: `${Math.max(0.6, at(ended(hop)) - from)}%` } })),
+        h("span", { class: "took" }, !(run && hop.ending) && brief(hop.tookNs / 1e6)),
+        h("span", { class: "said" }, said(hop), hop.answer && !(hop.task && hop.final) && h("q", null, hop.answer.trim())),
+        inner.filter(one => one.inner?.sent === hop.sent).map(one => innerRun(one, how)))
+    })))
   return h("article", { class: "way", "data-key": run ? run.flow + run.run : first.start },
+    run?.round && h("h2", { class: "failed-round" }, `Round ${run.round} has failed`, item && [", with the item ", h("code", null, item)]),
     fates(way.now ?? []),
-    how.letters.filter(l => way.now?.some(now => now.letter === l.id && now.subscription === l.subscription)).slice(0, 3).map(remedy),
+    letters.map(l => remedy(folded && item ? { ...l, data: undefined } : l)), // the item says more than the whole loop's input
     h("dl", { class: "facts" }, [
       ["flow", run && `${run.flow} ${run.version ?? ""}`], ["came", clock(first.start)], ["took", run ? took(run) : brief(total)],
       ["type", first.type], ["source", first.source], ["size", run ? "" : size(first.bytes)],
       ["error", [run?.error?.type, run?.error?.status].filter(Boolean).join(", status ")], ["trace", trace],
     ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value))),
     run?.labels && h("div", null, h("dt", null, "labels"), h("dd", null, labelsOf(run)))),
-    h("div", { class: "lanes" },
-      h("p", { class: "axis", "aria-hidden": "true" }, h("span", null,
-        marks.map(t => h("i", { style: { left: `${t.x}%` } }, t.text)),
-        cut.map(p => h("i", { class: "gap", style: { left: `${(at(p.from) + at(p.to)) / 2}%` } }, brief(p.to - p.from))))),
-      h("ol", { class: "timeline", "aria-label": "Its way" }, hops.map((hop, i) => {
-        const from = at(Date.parse(hop.start))
-        return h("li", { class: kind(hop), "data-key": i },
-          hop.omitted && h("span", { class: "omitted" }, `${count(hop.omitted, "call")} not shown`, run && ': see "sidestep why --all"'),
-          where(hop, run),
-          h("span", { class: "track", "aria-hidden": "true" }, ground.map(g => g.cloneNode()),
-            h("i", { class: "bar", style: { left: `${from}%`, width: `${Math.max(0.6, at(ended(hop)) - from)}%` } })),
-          h("span", { class: "took" }, !(run && hop.ending) && brief(hop.tookNs / 1e6)),
-          h("span", { class: "said" }, said(hop), hop.answer && !(hop.task && hop.final) && h("q", null, hop.answer.trim())))
-      }))),
+    lanes(shown),
+    unplaced.filter(one => !one.inner?.folded).map(one => innerRun(one, how)),
+    folded && fold("rounds", folded.text, false, lanes(hops), ...unplaced.filter(one => one.inner?.folded).map(one => innerRun(one, how))),
     way.cut && !omitted && h("p", { class: "about" }, "... and more hops than are shown"),
     h("p", { class: "about" }, count(calls.length + omitted, "call") +
       (run || omitted ? "" : `, ${direct} of them directly from the step before${inPod ? `, ${inPod} in a pod` : ""}; stored ${times(hops.filter(stores).length)}`) +
       (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")),
-    run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
+    folded ? fold("tasks", "its tasks and data", how.task !== "", recorded(way, how)) : run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
 }
 
 /**
@@ -208,7 +240,7 @@ function where(hop, run) {
     [name, about] = [task, hop.travel ? kinds[kind(hop)] : "step"]
   } else if (task && (leg === "step" || hop.late)) {
     const at = task.lastIndexOf("/");
-    [name, about] = [task.slice(at + 1), at < 0 ? "task" : `in ${task.slice(0, at)}`]
+    [name, about] = [task.slice(at + 1), at < 0 ? "task" : `in ${hop.round ?? task.slice(0, at)}`]
   }
   return h(run && task ? "button" : "span", { class: "where", ...(run && task && { type: "button", "data-do": "task", "data-task": task }) },
     h("b", { title: hop.dest }, name), h("small", { title: task }, about))

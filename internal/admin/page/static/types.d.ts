@@ -153,6 +153,8 @@ interface Begun {
 }
 
 interface Hop {
+  round?: string
+  sent?: string
   start: string
   tookNs: number
   id: string
@@ -221,6 +223,8 @@ interface Way {
   now?: Now[]
   cut?: boolean
   run?: ToldRun
+  folded?: { hops: Hop[], text: string }
+  inner?: { of: string, round?: string, sent?: string, folded?: boolean }
 }
 
 interface Seen {
@@ -256,6 +260,8 @@ interface Summary {
 }
 
 interface ToldRun extends Summary {
+  round?: string
+  item?: string
   tasks?: Task[]
   hasData?: boolean
   input?: Datum

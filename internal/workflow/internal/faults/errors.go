@@ -27,6 +27,8 @@ type Error struct {
 	FromRaise bool `json:"-"`
 	// Task is the path of the innermost task that failed with this error.
 	Task string `json:"-"`
+	// Round names the innermost loop iteration that failed with this error. Item is the start of its item, as JSON.
+	Round, Item string `json:"-"`
 }
 
 func (e *Error) Error() string {

@@ -273,17 +273,18 @@ func (r *runner) give(rec *backend.Delivery) bool {
 
 // giveBuffered forwards the records that arrived after the runner stopped receiving. Closing the subscription would have them
 // redelivered, and a redelivered record is not forwarded, so its steps would run twice.
-func (r *runner) giveBuffered() {
+func (r *runner) giveBuffered() error {
 	if g, ok := r.sub.(backend.Giver); !ok || r.eng.HeadStart == nil || r.sideLog || r.fetch.Err() == nil || g.Address() == "" {
-		return
+		return nil
 	}
 	for range cap(r.slots) {
 		rec, err := r.sub.Receive(r.fetch) // does not wait, as the context has ended
 		if err != nil {
-			return
+			return err
 		}
 		r.give(rec)
 	}
+	return nil
 }
 
 // endHeadStart is called when a task ends. If the task began before its record was stored, it waits for the record, which the task must

@@ -223,7 +223,7 @@ func (r *runner) close() {
 		r.order.opened(nil)
 	}
 	if r.sub != nil {
-		r.giveBuffered()
+		_ = r.contained(r.giveBuffered) // it ends with an error once the buffer is empty
 		r.sub.Close()
 		r.sub = nil
 	}

@@ -61,6 +61,9 @@ func Make(ctx context.Context, r Request) (*Plan, error) {
 	if err := m.copyPolicies(ctx); err != nil {
 		return nil, err
 	}
+	if err := m.awaitChannels(ctx); err != nil {
+		return nil, err
+	}
 	if m.old.kind() == sequence.SequenceKind && (m.waiting == "" || m.forwardsTo() == m.Name) {
 		m.forward()
 	}
@@ -207,6 +210,25 @@ func (m *move) add(o object, existing []object) (object, error) {
 	}
 	m.plan.Objects = append(m.plan.Objects, o.manifest())
 	return o, nil
+}
+
+// awaitChannels holds the second stage back until each of the copy's channels is ready. Knative calls a flow ready before an
+// in-memory channel's controller has seen its subscribers, and until then that channel accepts events and drops them.
+func (m *move) awaitChannels(ctx context.Context) error {
+	template, behind := m.copy.at("spec", "channelTemplate"), m.copy.at("status", "annotations")
+	kind := cmp.Or(template.kind(), behind.text("knative.dev/channelKind"))
+	if !m.live || m.waiting != "" || kind == "" {
+		return nil
+	}
+	all, err := m.list(ctx, resource(cmp.Or(template.text("apiVersion"), behind.text("knative.dev/channelAPIVersion")), kind), m.Namespace)
+	for _, channel := range all {
+		for _, owner := range channel.list("metadata", "ownerReferences") {
+			if owner.kind() == m.copy.kind() && owner.text("name") == m.Name {
+				m.waiting = cmp.Or(m.waiting, channel.unready())
+			}
+		}
+	}
+	return err
 }
 
 // forwardsTo returns the name of the Sequence, in the same namespace, that is the old Sequence's first step, or "".

@@ -93,6 +93,10 @@ func TestForwardingWaitsUntilTheCopyAdmitsIt(t *testing.T) {
 	objects = append(objects, parse(t, `{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel,
   metadata: {name: orders-sidestep-kn-sequence-0}, status: {policies: [name: orders-sidestep-orders-sidestep-forwarded]}}`)...)
 	has(t, plan(t, withStatus{objects}), forwarding, "delete sequence/orders eventpolicy/p")
+	objects = append(objects, parse(t, `{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel,
+  metadata: {name: second, generation: 2, ownerReferences: [{kind: Sequence, name: orders-sidestep}]},
+  status: {observedGeneration: 1, conditions: [{type: Ready, status: "True"}]}}`)...)
+	has(t, plan(t, withStatus{objects}), "second is not ready", "!"+forwarding)
 }
 
 func TestMeaningIsKeptOrNamed(t *testing.T) {

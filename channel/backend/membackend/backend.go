@@ -192,12 +192,16 @@ func (b *Backend) Lag(ctx context.Context, log, name string) (backend.Lag, error
 
 // Publish implements backend.Publisher.
 func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) error {
-	return b.do(ctx, func() error {
+	err := b.do(ctx, func() error {
 		if err := b.checkNotLost(log); err != nil {
 			return err
 		}
 		return b.store.publish(log, r)
 	})
+	if sent := backend.OnSent(ctx); sent != nil && err == nil {
+		sent()
+	}
+	return err
 }
 
 // Room implements backend.Publisher. All logs share Options.MaxBytes.

@@ -23,9 +23,13 @@ type keyQueues struct {
 	since  time.Time     // when the queues were created
 	known  atomic.Bool   // true once every event in the side log is in a queue
 	sooner chan struct{} // signals that earliest has decreased; capacity 1
-	moved  atomic.Int64  // records appended to the side log during the current scan
+	moved  atomic.Int64  // records requeued during the current scan
 	done   atomic.Int64  // events that left their queues during the current scan
 	side   sideState
+
+	scanning      atomic.Bool
+	gaveWay       atomic.Bool // a key's turn has ended during the current scan
+	requeueFailed atomic.Bool // the latest write failed, so each key requeues one event at a time
 
 	mu        sync.Mutex
 	label     string // marks the records that this process has stored
@@ -48,6 +52,7 @@ type keyQueue struct {
 	// New events of the key would prolong the searches, so they wait in memory during a search and until closedUntil. Both fields are Unix
 	// nanoseconds.
 	seeking, closedUntil int64
+	turnUntil            int64 // see givesWay; Unix nanoseconds
 }
 
 // neverDue is the due time of an event that is in flight.
@@ -189,6 +194,8 @@ func (l *keyQueues) beginScan() {
 	l.hurried = false
 	l.moved.Store(0)
 	l.done.Store(0)
+	l.gaveWay.Store(false)
+	l.scanning.Store(true)
 }
 
 // follow appends a new event to its key's queue and returns its sequence number, or 0 if the key has no queue.
@@ -236,6 +243,7 @@ func (l *keyQueues) rankOf(key string, number uint64) keyRank {
 	}
 	if at.seeking != 0 { // Stay closed for as long again as the search took. The queue thus opens if calls take longer than searches.
 		at.closedUntil = max(at.closedUntil, now) + now - at.seeking
+		at.turnUntil = now + max(int64(minTurn), turnsPerSearch*(now-at.seeking))
 	}
 	at.due, at.missed, at.seeking = neverDue, 0, 0
 	l.keys[k] = at

@@ -304,8 +304,9 @@ func (o *order) hurry() {
 
 // keyTasks runs tasks with the same key one at a time, in arrival order. Long waits are handled by the [order] type instead.
 type keyTasks struct {
-	mu      sync.Mutex
-	waiting map[string][]*task // a key is present while one of its tasks runs
+	mu       sync.Mutex
+	waiting  map[string][]*task // a key is present while one of its tasks runs
+	requeues map[string]int     // counts the unfinished tasks that have called queueEntry.passKey
 }
 
 // enter reports whether t may run now. If not, t is queued, and a later call to leave returns it.

@@ -46,6 +46,7 @@ type scan struct {
 // read receives records from the side log and starts their tasks, until an error occurs.
 func (o *order) read(side *runner) error {
 	l := side.keyQueues
+	defer l.scanning.Store(false)
 	var at scan
 	var looked time.Time
 	// Keep checking the leadership while the window is full, which can last long. A new leader cannot start until we unsubscribe.
@@ -136,6 +137,7 @@ func (o *order) checkIdle(side *runner, at *scan) error {
 // awaitDue waits until there is a reason to read the side log once more.
 func (o *order) awaitDue(side *runner, last *scan) error {
 	l := side.keyQueues
+	l.scanning.Store(false)
 	if l.survey(last.began) {
 		o.forget(l)
 		return errReopen
@@ -146,7 +148,7 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 	}
 	began := time.Now()
 	next := began
-	if moved := l.moved.Load(); last.total > 0 {
+	if moved := l.moved.Load(); last.total > 0 && !l.gaveWay.Load() { // the length of a turn already limits the rewriting
 		took := time.Duration(moved) * minReadCost
 		if moved >= maxRequeued*l.done.Load() {
 			took = max(took, next.Sub(last.began))

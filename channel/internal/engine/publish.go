@@ -286,6 +286,7 @@ type writer struct {
 	hops  *reporter
 
 	stored payload.Tracker
+	sent   func() // for writes to a side log: see backend.Pipelined; usually nil
 }
 
 // publish stores e directly in the log of channel c.

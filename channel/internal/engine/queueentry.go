@@ -42,7 +42,8 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		}
 		first, err := t.queue.enter(l)
 		// A redriven event can arrive while an event with the same key from the main log is being delivered. Wait for that delivery.
-		for first && r.sideLog && r.order.direct.has(t.in.rec.Key) {
+		// Also wait for the key's unconfirmed writes: their old records must be acked before any event of the key finishes.
+		for first && r.sideLog && (r.order.direct.has(t.in.rec.Key) || r.keyTasks.isRequeueing(t.in.rec.Key)) {
 			if !sleep.For(r.session, keyPoll) {
 				return flow.GivenBack, true
 			}
@@ -57,6 +58,9 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			t.queue.requeued = r.sideLog
 			return flow.SetAside, true
 		}
+		if t.queue.passed {
+			return flow.GivenBack, true // many writes may have failed, and retrying them side by side would shuffle the key's events
+		}
 		r.countStuck(t, true)
 		sleep.For(r.session, StuckPause(pauses, sideLogRetryInterval))
 		r.countStuck(t, false)
@@ -67,13 +71,18 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 // key would never empty if every new event joined it.
 func (t *task) letsQueueDrain(l *keyQueues) bool {
 	queue, exists := l.of(t.in.rec.Key)
-	if !exists || queue.due != 0 && queue.due != neverDue {
-		return false // the wait for a retry can be long
+	side := t.r.order.side.Load()
+	switch {
+	case !exists:
+		return false
+	case side != nil && side.keyTasks.isRequeueing(t.in.rec.Key):
+		return true // the event would land among older events
+	case queue.due != 0 && queue.due != neverDue:
+		return l.scanning.Load() && !t.in.holdsUp() // wait only for the scan, because the wait for a retry can be long
 	}
 	// If in-flight slots run short (holdsUp), the event normally goes to the side log after all. Avoid that while the queue is slow because
 	// of scanning the side log, rather than because of the step. A scan rewrites the queued events, and each new event that lands between
 	// them costs another scan. A busy key would fall further and further behind.
-	side := t.r.order.side.Load()
 	unread := queue.due == 0 && side != nil && side.inFlight.Load() == 0
 	return unread || queue.seeking != 0 || time.Now().UnixNano() < queue.closedUntil || !t.in.holdsUp()
 }
@@ -87,6 +96,7 @@ type queueEntry struct {
 	number   uint64 // the event's sequence number, or 0 if it has none
 	queued   bool   // this task has stored the event in the side log
 	requeued bool   // the record was appended to the same side log again
+	passed   bool   // see passKey
 }
 
 // isCancelled reports whether e, an event for r's subscription, belongs to a cancelled run.
@@ -108,6 +118,9 @@ func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 
 func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 	if q.r.sideLog {
+		if window := cap(q.r.slots); q.r.keyTasks.queued(q.in.rec.Key) > window/2 && l.givesWay(q.in.rec.Key, q.number, window) {
+			return rankBehind
+		}
 		return l.rankOf(q.in.rec.Key, q.number)
 	}
 	key, o := q.in.rec.Key, q.r.order
@@ -132,13 +145,21 @@ func (q *queueEntry) storeLast(l *keyQueues) error {
 	if s == nil {
 		return backend.ErrNotFound
 	}
-	l.moved.Add(1)
+	if q.r.sideLog {
+		l.moved.Add(1)
+		if !l.requeueFailed.Load() {
+			q.out.sent = q.passKey
+			defer func() { q.out.sent = nil }()
+		}
+	}
 	var extra []backend.Header
 	if q.in.view().IsRedriven() {
 		extra = append(extra, backend.Header{Name: redrivenHeader, Value: "1"})
 	}
 	err := q.storeInQueue(s, l, q.in.head, q.in.answer, q.in.progress, extra...)
-	if err != nil && !q.r.sideLog {
+	if q.r.sideLog {
+		l.requeueFailed.Store(err != nil)
+	} else if err != nil {
 		l.remove(q.in.rec.Key, q.number)
 	}
 	return err

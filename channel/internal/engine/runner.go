@@ -442,9 +442,7 @@ func (r *runner) finish(t *task) {
 	r.inFlight.Add(-1)
 	<-r.slots
 	if r.keyTasks != nil && t.in.rec.Key != "" {
-		if next := r.keyTasks.leave(t.in.rec.Key); next != nil {
-			go next.run()
-		}
+		t.queue.releaseKey()
 	}
 	r.tasks.Done()
 }

@@ -147,7 +147,11 @@ func (out *writer) storeInSideLog(s *flow.Step, purpose string, e, reply *event.
 	if sidelog.HasQueues(purpose) {
 		rec.Key, rec.Dedup = out.in.rec.Key, out.r.eng.Nonces.Next() // bypass deduplication: the key's queue relies on this record being stored
 	}
-	err = out.r.eng.Sides.Publish(out.r.work, s, purpose, &rec)
+	ctx := out.r.work
+	if out.sent != nil {
+		ctx = backend.Pipelined(ctx, out.sent)
+	}
+	err = out.r.eng.Sides.Publish(ctx, s, purpose, &rec)
 	if err == nil && isWaiting && p != nil {
 		out.r.eng.overdue.Add(s.UID, sidelog.Since(out.in.rec, e), p.Tried.NotBefore)
 	}

@@ -26,10 +26,7 @@ const (
 
 // cut truncates text to maxBytes of valid UTF-8. It copies the prefix so that the original can be garbage collected.
 func cut(text string, maxBytes int) string {
-	if len(text) > maxBytes {
-		text = strings.Clone(text[:maxBytes])
-	}
-	return strings.ToValidUTF8(text, "")
+	return strings.ToValidUTF8(strings.Clone(text[:min(len(text), maxBytes)]), "")
 }
 
 // withoutQuery strips the query from a URL before it is recorded, because a query may contain an API key.

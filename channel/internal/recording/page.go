@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -126,7 +127,7 @@ func (p *Page) Label(name, value string) {
 	if p.entry.Labels == nil {
 		p.entry.Labels = map[string]string{}
 	}
-	p.entry.Labels[name] = history.Fit(value)
+	p.entry.Labels[name] = strings.Clone(history.Fit(value)) // a short slice would keep its whole text in memory
 }
 
 // Relabel is like Label, but replaces any earlier value. It is used for the labels of tasks.

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"sync"
+	"time"
 )
 
 // Entry describes one channel in a routing table that the dispatcher has applied.
@@ -53,6 +54,7 @@ type Handler struct {
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
 
 	table Table
+	large chan struct{} // one slot for each large request that is being served
 
 	mu       sync.Mutex
 	channels map[string]noted
@@ -64,7 +66,9 @@ type noted struct {
 }
 
 // NewHandler returns a Handler with no channels.
-func NewHandler(t Table) *Handler { return &Handler{table: t, channels: map[string]noted{}} }
+func NewHandler(t Table) *Handler {
+	return &Handler{table: t, large: make(chan struct{}, maxLargeCalls), channels: map[string]noted{}}
+}
 
 // Applied records the channels of the routing table with the given epoch (version), keyed by "namespace/name". Call it after each
 // Dispatcher.Apply, in epoch order. The Handler takes ownership of the map.
@@ -147,12 +151,31 @@ func (r *Handler) Answer(c *Call) *Answer {
 	return a
 }
 
+// Anybody may call the endpoint, and an answer repeats the names in its request. To bound memory, few large requests are served at a
+// time, and a client that is slow to write or read is cut off.
+const (
+	largeCallBytes = 16 << 10
+	maxLargeCalls  = 8
+	callTimeout    = 10 * time.Second
+)
+
 // ServeHTTP implements http.Handler.
 func (r *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if req.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
 		http.Error(w, "want POST", http.StatusMethodNotAllowed)
 		return
+	}
+	deadlines := http.NewResponseController(w) // its methods fail only if w has no connection
+	if req.ContentLength < 0 || req.ContentLength > largeCallBytes {
+		select {
+		case r.large <- struct{}{}:
+			defer func() { <-r.large }()
+		case <-time.After(callTimeout):
+			http.Error(w, "busy with other large requests: try again", http.StatusServiceUnavailable)
+			return
+		}
+		_ = deadlines.SetReadDeadline(time.Now().Add(callTimeout))
 	}
 	var c Call
 	body := http.MaxBytesReader(w, req.Body, maxCallBytes)
@@ -170,5 +193,8 @@ func (r *Handler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		a.Secrets = r.Grants(req.Context(), c.Channels[0], c.Secrets)
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(a) // fails only if the caller has disconnected
+	_ = deadlines.SetWriteDeadline(time.Now().Add(callTimeout))
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false) // escapes would make a name up to six times as long
+	_ = out.Encode(a)        // fails only if the caller has disconnected
 }

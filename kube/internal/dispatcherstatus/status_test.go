@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -161,4 +163,41 @@ func TestLoadIsToldToWhoAsksForIt(t *testing.T) {
 			t.Errorf("asked %v: %+v", asked, a.Load)
 		}
 	}
+}
+
+// unread is the response to a client that reads nothing. A write blocks until its deadline.
+type unread struct {
+	*httptest.ResponseRecorder
+	deadline time.Time
+	blocked  *atomic.Int64
+}
+
+func (u *unread) SetWriteDeadline(at time.Time) error {
+	u.deadline = at
+	return nil
+}
+
+func (u *unread) Write([]byte) (int, error) {
+	u.blocked.Add(1)
+	defer u.blocked.Add(-1)
+	time.Sleep(time.Until(u.deadline))
+	return 0, context.DeadlineExceeded
+}
+
+func TestClientsThatDoNotReadHoldFewLargeAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, blocked := NewHandler(&fakeTable{}), new(atomic.Int64)
+		ask := func(w http.ResponseWriter, name string) {
+			r.ServeHTTP(w, httptest.NewRequest(http.MethodPost, Path, strings.NewReader(`{"channels": ["`+name+`"]}`)))
+		}
+		for range 3 * maxLargeCalls {
+			go ask(&unread{ResponseRecorder: httptest.NewRecorder(), blocked: blocked}, strings.Repeat("<", largeCallBytes))
+		}
+		synctest.Wait()
+		small := httptest.NewRecorder()
+		if ask(small, "n/c"); blocked.Load() != maxLargeCalls || small.Code != http.StatusOK {
+			t.Errorf("%d large answers are held, and a small request gets %d", blocked.Load(), small.Code)
+		}
+		time.Sleep(3 * callTimeout)
+	})
 }

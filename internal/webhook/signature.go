@@ -89,7 +89,7 @@ func (s *Signature) add(item, version string, decode func(string) ([]byte, error
 // Verify checks the signature of the raw body. Any error but ErrMismatch means an unusable secret. Errors never quote the secret.
 func (s *Signature) Verify(keys map[string]string, body []byte) error {
 	err := s.verifyWith(SecretKey, notation.Secret(keys[SecretKey]), body)
-	if previous := notation.Secret(keys[PreviousKey]); previous != "" && errors.Is(err, ErrMismatch) {
+	if previous := notation.Secret(keys[PreviousKey]); strings.TrimSpace(previous) != "" && errors.Is(err, ErrMismatch) {
 		return s.verifyWith(PreviousKey, previous, body)
 	}
 	return err
@@ -102,7 +102,7 @@ func (s *Signature) verifyWith(name, secret string, body []byte) (err error) {
 			return fmt.Errorf("its key %q is not in base64: want whsec_..., as the provider shows it", name)
 		}
 	}
-	if len(key) == 0 { // anyone could sign with an empty key
+	if strings.TrimSpace(string(key)) == "" { // anyone could sign with a blank key
 		return fmt.Errorf("its key %q is missing or empty", name)
 	}
 	mac := hmac.New(sha256.New, key)

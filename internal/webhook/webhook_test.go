@@ -1,6 +1,8 @@
 package webhook
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -106,5 +108,15 @@ func TestTheSpecInADefinition(t *testing.T) {
 		if got := In(`{"document": {"metadata": ` + metadata + `}}`); (got == nil) != (want == nil) || got != nil && *got != *want {
 			t.Errorf("%s: got %v, want %v", metadata, got, want)
 		}
+	}
+}
+
+func TestABlankKeySignsNothing(t *testing.T) {
+	s := &Signature{sums: [][]byte{hmac.New(sha256.New, []byte(" ")).Sum(nil)}}
+	if err := s.Verify(map[string]string{SecretKey: "right", PreviousKey: " \n"}, nil); !errors.Is(err, ErrMismatch) {
+		t.Errorf("with a blank previous key: got %v, want a mismatch", err)
+	}
+	if err := s.Verify(map[string]string{SecretKey: " \n"}, nil); err == nil || errors.Is(err, ErrMismatch) {
+		t.Errorf("with a blank key: got %v, want an unusable secret", err)
 	}
 }

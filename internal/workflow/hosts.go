@@ -52,12 +52,13 @@ func isName(host string) bool {
 
 // CheckServer decides whether r may go to the server that an OpenAPI document names. We trust the allowed hosts, which include the
 // document's own. A request to any other host must carry no secrets, and the document's URL must be a constant in the workflow. A document
-// that was loaded over TLS may name an http server only if that host is allowed and r has no Credentials. The error is an *Error.
+// that was loaded over TLS may name an http server only if that host is allowed and r has no secrets. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
+	hasSecret := r.Credentials != nil || r.hasAPIKey || r.Header["authorization"] != ""
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {
-	case losesTLS && r.Credentials != nil:
-		return listed, ConfigurationError("the OpenAPI document has TLS, and names the server %s without, which gets no login: "+
+	case losesTLS && hasSecret:
+		return listed, ConfigurationError("the OpenAPI document has TLS, and names the server %s without, which gets no login or key: "+
 			"have it name an https server, or use call: http", r.URL.Host)
 	case losesTLS && !listed:
 		return false, ConfigurationError("the OpenAPI document has TLS, and names the server %s without: "+
@@ -65,7 +66,7 @@ func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) 
 	case document.computed && !listed:
 		return false, ConfigurationError("the server %s is not allowed, as the URL of its OpenAPI document is computed: "+
 			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
-	case !listed && (r.Credentials != nil || r.hasAPIKey || r.Header["authorization"] != ""):
+	case !listed && hasSecret:
 		return false, ConfigurationError("the OpenAPI document names the server %.256s, which gets no secret unless the workflow names it too: "+
 			"if you trust it, add to document.metadata: sidestep.dev/allow-hosts: ['%.256s']", r.URL.Host, hostOf(r.URL))
 	}

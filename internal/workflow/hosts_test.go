@@ -50,6 +50,8 @@ func TestADocumentNamesItsServerOnlyIfTheAuthorHasChosenIt(t *testing.T) {
 		{"${ .url }", "", `"swagger":"2.0","host":"other"`, "the server other is not allowed"},
 		{"https://docs/{name}", login, `"servers":[{"url":"//other"}]`, "the server other is not allowed"},
 		{"https://docs/a", login, `"servers":[{"url":"http://listed"}]`, "which gets no login"},
+		{"https://docs/a", ", parameters: {key: hush}", apiKey + `"servers":[{"url":"http://listed"}]`, "which gets no login"},
+		{"https://docs/a", ", parameters: {Authorization: Bearer hush}", `"servers":[{"url":"http://listed"}]`, "which gets no login"},
 		{"https://docs/a", login, `"swagger":"2.0","schemes":["http"]`, "which gets no login"},
 		{"https://docs/a", "", `"servers":[{"url":"http://other"}]`, "if that is meant, add it"},
 		{"https://docs/a", "", `"servers":[{"url":"http://listed"}]`, "true <nil>"},

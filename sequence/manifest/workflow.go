@@ -103,6 +103,8 @@ func (d *document) decodeWorkflow(root value) {
 			d.pass(d.placeIn(origin, other), "%s", other.Name)
 		}
 	})
+	d.placeStep(w.Name, root)
+	d.warnOfLostZeros(root, root.node, "")
 	for _, value := range p.BadPatterns {
 		d.pass(d.placeIn(root, value), "matches only itself: %s", value.Name)
 	}

@@ -1,12 +1,24 @@
 package notation
 
 import (
+	"math/bits"
 	"regexp"
 	"strings"
+	"unicode/utf16"
 )
 
-// Secret strips the byte order mark and the final line break that an editor may have added to a secret's file.
+// Secret strips the byte order mark and the final line break that an editor may have added to a secret's file. It also decodes
+// UTF-16 with a byte order mark, which is what ">" writes in Windows PowerShell.
 func Secret(content string) string {
+	if little := strings.HasPrefix(content, "\xff\xfe"); len(content)%2 == 0 && (little || strings.HasPrefix(content, "\xfe\xff")) {
+		units := make([]uint16, len(content)/2)
+		for i := range units {
+			if units[i] = uint16(content[2*i])<<8 | uint16(content[2*i+1]); little {
+				units[i] = bits.ReverseBytes16(units[i])
+			}
+		}
+		content = string(utf16.Decode(units))
+	}
 	return strings.TrimRight(strings.TrimPrefix(content, "\ufeff"), "\r\n")
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"regexp"
 	"strconv"
 	"unicode/utf8"
 
@@ -148,6 +149,9 @@ func (y *YAMLReader) mapping(n *yaml.Node, field string, depth int) map[string]a
 	return members
 }
 
+// sentAsText matches the fields of a call that can only be texts. There, 004711 and +4930 stay as they are written.
+var sentAsText = regexp.MustCompile(`\.with\.(headers|query)\.`)
+
 func (y *YAMLReader) scalar(n *yaml.Node, field string) any {
 	switch n.ShortTag() {
 	case "!!null":
@@ -157,6 +161,9 @@ func (y *YAMLReader) scalar(n *yaml.Node, field string) any {
 	case "!!bool", "!!int", "!!float":
 		if data, err := Decode([]byte(n.Value)); err == nil {
 			return data
+		}
+		if n.ShortTag() != "!!bool" && sentAsText.MatchString(field) {
+			return n.Value
 		}
 		if whole, err := strconv.ParseInt(n.Value, 10, 64); err == nil { // force base 10, because 010 is ten in YAML 1.2, not octal
 			return json.Number(strconv.FormatInt(whole, 10))

@@ -286,6 +286,7 @@ spec:
                       kind: {type: string}
                       name: {type: string}
                   backoffMax: {type: string}
+                  inheritsDelivery: {type: boolean}
                   workflow: {type: string, description: UID of the SidestepWorkflow that stands for the Trigger}
                   subscriber:
                     type: object

@@ -60,6 +60,38 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
+// FormerStep is a step for which a stored event was meant, in the flow version Steps. Now is nil if an edit has removed the step.
+type FormerStep struct {
+	Identity string
+	Steps    Steps
+	Now      *Step
+}
+
+// FormerSteps returns the steps that may have been called with an event in s's log. The first is the step for which it was stored.
+// At the start of a Sequence an event goes to whichever step is first at the time, so the first steps of all known versions follow.
+func (s *Step) FormerSteps(were Steps, way Way) (all []FormerStep) {
+	versions := []Steps{cmp.Or(were, way.Order())}
+	if were == "" && s.row != nil && !s.Part.Parallel && s.Part.Number == 0 {
+		for _, v := range s.row.versions() {
+			versions = append(versions, v.Steps)
+		}
+	}
+	for _, v := range versions {
+		identity := ""
+		now, err := s.StepFor(v, way)
+		if now != nil {
+			identity = now.IdentityFor(way)
+		} else if err != nil {
+			order, i, _ := s.row.locate(s, v, way)
+			identity = cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.row.identitySince(order, order, i))
+		}
+		if identity != "" && !slices.ContainsFunc(all, func(f FormerStep) bool { return f.Identity == identity }) {
+			all = append(all, FormerStep{identity, v, now})
+		}
+	}
+	return all
+}
+
 // identitySince takes step "number" of the given flow version, and returns the ID that this step had in the earlier version. If the step
 // was added in between, it returns the step's first ID. It returns "" if the ID is unknown.
 func (r *row) identitySince(earlier, version Steps, number int) string {

@@ -54,8 +54,8 @@ func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Ful
 // Full returns why the step was paused automatically, or nil. The cause is repeated internal errors, or full dead letter storage.
 func (s *Step) Full() error {
 	// Full storage does not pause a removed step, which has little time to drain, or a step that sends its dead letters to a sink. A Broker
-	// does not count as a sink here, because we store the dead letters that match none of its Triggers.
-	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
+	// does not count as a sink here, because we store the dead letters that match none of its Triggers. Nor does an unrepeatable sink.
+	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil && !s.DeadLetter.Unrepeatable) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
 	}
 	return s.full

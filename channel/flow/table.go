@@ -169,6 +169,13 @@ type Subscription struct {
 	// Unrepeatable keeps a crash from silently running the step twice for one event. The event and a marker are stored right before the
 	// call, and the answer right after. A call with an unknown outcome is repeated only if Policy.Retry allows it.
 	Unrepeatable bool `json:",omitempty"`
+	// StockRetry means that Policy.Retry of an Unrepeatable step is Knative's default for Brokers, which nobody chose. Only a call that
+	// the step has certainly not acted on is then retried.
+	StockRetry bool `json:",omitempty"`
+	// RetryInherited means that the retry of a Broker or channel repeats an Unrepeatable step. It is used for warnings.
+	RetryInherited bool `json:"-"`
+	// IgnoredAnnotations is a warning about the annotations that have no effect on Reply, DeadLetter or Shadow, or "".
+	IgnoredAnnotations string `json:"-"`
 	// Paused: events stay in the log, and none is delivered.
 	Paused bool `json:",omitempty"`
 	// Editing means that the subscription is Paused because a change to its flow is only partly applied. Its answers are not
@@ -216,6 +223,8 @@ type Destination struct {
 	// Channel is "namespace/name", or "" for a Target.
 	Channel string
 	Target  egress.Target
+	// Unrepeatable means that a reply or dead letter reaches Target at most once, whatever the subscription's Policy.Retry.
+	Unrepeatable bool `json:",omitempty"`
 }
 
 // Trigger says which events of a Broker a channel gets.

@@ -36,13 +36,19 @@ const (
 const choiceAttribute = "answer"
 
 // InTable returns the kinds of likely mistake that Has can detect from the configuration, without running a flow.
-func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost, PerPodIgnored} }
+func InTable() []Kind {
+	return []Kind{NoRetries, StepsNeverRun, ChoiceLost, PerPodIgnored, RetryInherited, AnnotationIgnored}
+}
 
 // Has reports whether the configuration of s has a trap of kind k.
 func Has(s *flow.Step, k Kind) bool {
 	switch k {
 	case NoRetries:
 		return s.RetryOmitted
+	case RetryInherited:
+		return s.RetryInherited
+	case AnnotationIgnored:
+		return s.IgnoredAnnotations != ""
 	case PerPodIgnored:
 		return s.Subscriber != nil && s.Subscriber.PerPodIgnored
 	case StepsNeverRun:
@@ -68,6 +74,10 @@ func Text(s *flow.Step, k Kind) string {
 		return NoRetriesText(s.StepName())
 	case PerPodIgnored:
 		return PerPodIgnoredText
+	case RetryInherited:
+		return RetryInheritedText(s.StepName())
+	case AnnotationIgnored:
+		return s.IgnoredAnnotations
 	case KeyMissing:
 		return fmt.Sprintf("%s is ordered by key, and has got an event without the attribute partitionkey; such events arrive in any order: "+
 			"have the sender set the header ce-partitionkey, to the same value for all events that must stay in order", s.StepName())

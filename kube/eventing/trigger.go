@@ -139,7 +139,7 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 		return err
 	}
 	w.Status.PropagateSubscriptionCondition(subscribed(c))
-	followWarnings(w.GetConditionSet().Manage(&w.Status), c.Conditions(), v1alpha1.ConditionLimitsKept)
+	followWarnings(w.GetConditionSet().Manage(&w.Status), c.Conditions(), v1alpha1.ConditionLimitsKept, v1alpha1.ConditionTrapFree)
 	return nil
 }
 
@@ -198,6 +198,7 @@ func (w *trigger) channel(b *eventingv1.Broker, delivery *eventingduckv1.Deliver
 			ReplyURI: b.Status.Address.URL, ReplyCACerts: b.Status.Address.CACerts, ReplyAudience: b.Status.Address.Audience,
 		},
 	}
+	of.InheritsDelivery = w.Spec.Delivery == nil && b.Spec.Delivery != nil
 	switch {
 	case len(w.Spec.Filters) > 0: // spec.filters overrides spec.filter
 		of.Filters = w.Spec.Filters

@@ -166,7 +166,7 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 	return w.triggers(ctx, from, is.Status.Address)
 }
 
-// notices uses the TrapFree condition to report likely mistakes in the definition. That condition does not affect Ready.
+// notices uses the TrapFree condition to report likely mistakes in the definition, or else the channel's. It does not affect Ready.
 func (w *workflow) notices(ctx context.Context) {
 	w.file.Notices = append(w.file.Notices, w.file.OtherVersions(func(name string) string {
 		c := new(v1alpha1.SidestepChannel)
@@ -176,7 +176,9 @@ func (w *workflow) notices(ctx context.Context) {
 		return c.Spec.Workflow.Definition
 	})...)
 	if len(w.file.Notices) == 0 {
-		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // cannot fail, as Ready does not depend on it
+		c := new(v1alpha1.SidestepChannel)
+		_ = w.Client.Get(ctx, client.ObjectKey{Namespace: w.Namespace, Name: w.Name}, c) // a missing channel has no traps
+		followWarnings(w.Conditions(), c.Conditions(), v1alpha1.ConditionTrapFree)
 		return
 	}
 	w.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, "Notice", "%v", w.file.Notices)

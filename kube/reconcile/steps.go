@@ -162,14 +162,15 @@ func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 	return m.Add(objects)
 }
 
-// referringTo returns a reconcile request for each channel whose subscriber.ref has o's name, whatever its kind.
+// referringTo returns a reconcile request for each channel whose subscriber.ref has o's name, whatever its kind. An annotated object
+// concerns all channels of its namespace, because it may also be a reply, a dead letter sink or a shadow.
 func (r *Reconciler) referringTo(ctx context.Context, o client.Object) (requests []ctrlreconcile.Request) {
 	var all v1alpha1.SidestepChannelList
 	if err := r.Client.List(ctx, &all, client.InNamespace(o.GetNamespace()), client.UnsafeDisableDeepCopy); err != nil {
 		ctrl.LoggerFrom(ctx).Error(err, "list channels")
 	}
 	for i := range all.Items {
-		if c := &all.Items[i]; slices.ContainsFunc(c.Status.Positions, func(p v1alpha1.Position) bool {
+		if c := &all.Items[i]; len(o.GetAnnotations()) > 0 || slices.ContainsFunc(c.Status.Positions, func(p v1alpha1.Position) bool {
 			if p.Step != nil && p.Step.Ref != nil {
 				return p.Step.Ref.Name == o.GetName()
 			}

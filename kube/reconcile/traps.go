@@ -31,15 +31,23 @@ func (w *work) traps(ctx context.Context) {
 		}
 		texts = append(texts, text)
 	}
-	table, _, _ := watch.Table([]*v1alpha1.SidestepChannel{w.c}, watch.Options{Retry: 1, Anonymous: true})
+	ofService := func(namespace, name string) map[string]string { return w.serviceAnnotations(ctx, namespace, name) }
+	table, _, _ := watch.Table([]*v1alpha1.SidestepChannel{w.c}, watch.Options{Retry: 1, Anonymous: true, Annotations: ofService})
 	for _, c := range table.Channels {
 		for _, s := range c.Subscriptions {
 			switch inner := channelAt(s.Subscriber); {
 			case c.Closed, c.Draining:
+				continue
 			case inner == "" && s.RetryOmitted:
 				add(trap.NoRetries, trap.NoRetriesText(s.Name))
 			case inner != "" && !w.c.Spec.AwaitFlows && hasSuccessor(s):
 				add(trap.StepsNeverRun, trap.StepsNeverRunText("the next step", true))
+			}
+			if s.RetryInherited {
+				add(trap.RetryInherited, trap.RetryInheritedText(s.Name))
+			}
+			if s.IgnoredAnnotations != "" {
+				add(trap.AnnotationIgnored, s.IgnoredAnnotations)
 			}
 		}
 	}
@@ -58,17 +66,22 @@ func (w *work) traps(ctx context.Context) {
 }
 
 // annotationsOf looks up the object behind p's subscriber. It returns a description such as "Service greet", and the object's annotations.
-// The description is "" if no such object is found in the channel's namespace.
+// The annotations are nil if no such object is found in the channel's namespace.
 func (w *work) annotationsOf(ctx context.Context, p *v1alpha1.Position) (object string, _ map[string]string) {
 	if s := p.Step; s != nil && s.Ref != nil {
 		return s.Ref.Kind + " " + s.Ref.Name, s.Annotations
 	}
-	o := &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}}
 	namespace, name := sequence.ServiceAt(p.Subscriber.SubscriberURI.URL().Hostname())
+	return "Service " + name, w.serviceAnnotations(ctx, namespace, name)
+}
+
+// serviceAnnotations returns nil for a Service of another namespace, which the channel's readers may not be allowed to see.
+func (w *work) serviceAnnotations(ctx context.Context, namespace, name string) map[string]string {
+	o := &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}}
 	if namespace != w.c.Namespace || !w.stepObjects.get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, o) {
-		return "", nil
+		return nil
 	}
-	return "Service " + name, o.Annotations
+	return o.Annotations
 }
 
 // channelAt returns the name of the channel that t's URL points to, or "". t may be nil.

@@ -44,6 +44,8 @@ type Options struct {
 	Limits func(url string) Limits
 	// Shadow, if not nil, returns the service that gets a copy of a subscriber's events, or nil if there is none.
 	Shadow func(subscriber *egress.Target) *flow.Shadow
+	// Annotations, if not nil, returns the annotations of a Service. It is for building a table without a Watcher.
+	Annotations func(namespace, name string) map[string]string
 	// ShortCircuit is the default for channels without spec.shortCircuit. If it is unset (channel.Unsaid), each channel's
 	// status.defaultShortCircuit applies.
 	ShortCircuit flow.ShortCircuit
@@ -301,7 +303,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if delivery.BackoffMax, err = backoffMax(c, s.UID); err != nil {
 		b.warn(c, s, fmt.Errorf("going on without delivery.backoffMax: %w", err))
 	}
-	in := &tables.Subscription{UID: group, Delivery: delivery}
+	in := &tables.Subscription{UID: group, Delivery: delivery, Inherits: inheritance(c, s.UID)}
 	if s.Name != nil {
 		in.Name = *s.Name
 	}
@@ -324,6 +326,12 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 			return nil, fmt.Errorf("delivery.deadLetterSink.uri: %w", err)
 		}
 	}
+	if in.Reply != nil && in.Reply.Channel == "" {
+		in.OfReply = b.serviceAt(in.Reply.Target.URL).Annotations
+	}
+	if in.DeadLetter != nil && in.DeadLetter.Channel == "" {
+		in.OfDeadLetter = b.serviceAt(in.DeadLetter.Target.URL).Annotations
+	}
 	if w := c.Spec.Workflow; w != nil {
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
@@ -342,6 +350,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 		} else if in.Step, err = b.services.stepOf(c.Namespace, object); err != nil {
 			b.warn(c, s, fmt.Errorf("%s %s: %w", object.Ref.Kind, object.Ref.Name, err))
 		}
+		in.Step.OfShadow = b.serviceAt(in.Step.ShadowURL).Annotations
 		if in.Step.LimitedBy != "" {
 			b.limitedBy[in.UID] = in.Step.LimitedBy
 		}
@@ -374,7 +383,7 @@ func (b *builder) warn(c *v1alpha1.SidestepChannel, s *eventingduckv1.Subscriber
 
 // stepAt returns a step's settings, taken from the annotations of the Service at address.
 func (o *Options) stepAt(address string) (s tables.Step) {
-	s = o.services.withShadow(o.services.at(address), address)
+	s = o.services.withShadow(o.serviceAt(address), address)
 	if o.ByReference != nil {
 		s.Reference = o.ByReference(address)
 	}

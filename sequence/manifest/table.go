@@ -162,6 +162,17 @@ func (b *tableBuilder) subscription(s *sequence.Subscription, log string) (*flow
 		in.Step = b.index.step(s.Subscriber, s.Namespace)
 		in.Step.Name, in.Step.SharesHost = b.stepName(s, log, in.Subscriber.Target.Display())
 	}
+	if in.Reply != nil {
+		in.OfReply = b.index.step(s.Reply, s.Namespace).Annotations
+	}
+	if in.DeadLetter != nil {
+		in.OfDeadLetter = b.index.step(in.Delivery.DeadLetterSink, s.Namespace).Annotations
+	}
+	if s.Delivery == nil {
+		if in.Inherits = tables.FromChannel; b.kinds[log] == sequence.TriggerKind {
+			in.Inherits = tables.FromBroker
+		}
+	}
 	return b.build.Subscription(c, in), nil
 }
 

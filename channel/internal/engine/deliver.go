@@ -55,6 +55,12 @@ func (t *task) callURL(s *flow.Step) Outcome {
 			return o
 		}
 	}
+	if t.sender.queue = nil; s.UID == t.r.uid {
+		t.sender.queue = t.r.eng.queued.of(t.r) // take it first: an edit then either shows in the next line, or cancels the context
+		if now := t.r.eng.Tables.Current(); now != t.view && isEdited(s, now.Step(s.UID)) {
+			return t.withNewTable()
+		}
+	}
 	if t.wantsTurn(s) {
 		return waitFor(action{turnAt: s.Subscriber})
 	}
@@ -90,6 +96,9 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		}
 	}
 	o, res := t.call(s, link)
+	if o.Verdict == Undecided && errors.Is(res.Err, errEdited) {
+		return t.withNewTable()
+	}
 	if s.Shadow != nil {
 		t.r.eng.shadows.Offer(s, t.at.Event, &t.hops.hop, res, t.r.eng.Timeout(s))
 	}
@@ -240,6 +249,9 @@ type sender struct {
 	permit  Permit    // permission for the current attempt under the step's per-key limit; usually nil
 	visit   Visit     // lets the Waker track the current attempt; nil unless a step of the flow can scale to zero
 	intents []*Intent // one for each attempt at an unrepeatable call that may have reached its server
+
+	queue      context.Context // ends a request's wait for the step's limit; nil unless the step is the runner's own
+	noIntentIn uint64          // the epoch of the table with which checkCutOffCall has found nothing
 }
 
 func (snd *sender) beginVisit(s *flow.Step, leg flow.Leg) bool {
@@ -276,9 +288,12 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	}
 	snd.hops.begins(h, timeout, 0)
 	defer snd.hops.ends()
+	eng.trapsOfCall(s, e)
 	var intent *Intent
 	if leg == flow.ToStep && s.Unrepeatable {
 		intent = snd.newIntent(s, flow.RunOf(e).Key(s.IdentityFor(flow.WayOf(e))), snd.at.Tried.Attempts)
+	} else if isUnrepeatable(s, leg) {
+		intent = snd.newSinkIntent(s, idempotencyKey(s, snd.at.Steps, leg, new(egress.Target), e))
 	}
 	res, referred := snd.attempt(s, leg, target, h.Event, link, intent)
 	if snd.permit != nil {
@@ -296,11 +311,12 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o, res = unusableAnswer(res), egress.Result{Status: res.Status}
 	case res.Err == nil && leg == flow.ToStep:
 		o = AnsweredWith(res.Reply)
-	case res.Err == nil:
+	case res.Err == nil, leg != flow.ToStep && errors.Is(res.Err, ErrCopyFinished):
 		o = EndAs(delivered[leg])
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
-	case res.Again, errors.Is(res.Err, errPaused), errors.Is(res.Err, errCancelledInQueue), snd.permit != nil && egress.FoundNoPlace(&res):
+	case res.Again, errors.Is(res.Err, errPaused), errors.Is(res.Err, errEdited), errors.Is(res.Err, errCancelledInQueue),
+		snd.permit != nil && egress.FoundNoPlace(&res):
 	case errors.Is(res.Err, ErrCopyFinished):
 		o = EndAs(flow.Repeated)
 	case errors.Is(res.Err, errCopyInFlight):
@@ -311,7 +327,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	case storeDown(res):
 		eng.Warner.SayStoreAway(s.UID, "to read or store their data", res.Err)
 		o.Verdict = StoreAway
-	case res.Status == http.StatusConflict && !target.NoKey:
+	case res.Status == http.StatusConflict && !target.NoKey && !snd.at.overridesRetry(s):
 		o = snd.at.afterConflict(s, res, snd.othersMayBeAtWork())
 		h.Pause, h.Final = o.Retry.Pause, o.Retry.Final
 	default:
@@ -358,13 +374,10 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	}
 	req := egress.Request{Target: target, Event: e, PreferReply: leg == flow.ToStep, ReplyOwner: s.ReplyOwner()}
 	req.IdempotencyKey = idempotencyKey(s, snd.at.Steps, leg, target, e)
-	req.Once = s.Unrepeatable && leg != flow.ToDeadLetter
+	req.Once = s.Unrepeatable && leg != flow.ToDeadLetter || isUnrepeatable(s, leg)
 	if leg == flow.ToStep {
 		req.ReplyMemory, req.Ticket = replyMemory(s, &snd.replies), snd.permit
-		req.BeforeSend = eng.unlessCancelled(s, snd.at.Event)
-		if s.UID == snd.r.uid {
-			req.Queue = snd.r.queue
-		}
+		req.BeforeSend, req.Queue = eng.unlessCancelled(s, snd.at.Event), snd.queue
 		if !snd.chain.stepwise {
 			l := snd.newRelay(s)
 			req.Relay, req.ReplyMemory = l, replyMemory(s, l)

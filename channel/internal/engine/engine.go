@@ -105,6 +105,7 @@ type Engine struct {
 	cleaning                  sync.WaitGroup // tracks the goroutine that deletes payloads
 
 	intents *intentStore // nil without a payload store (Config.Claims)
+	queued  queuedRequests
 }
 
 // New returns an Engine with an empty table. Build the subsystems from its stores, and then call Start.
@@ -159,6 +160,7 @@ func (eng *Engine) Start(hooks Hooks) {
 	}
 	if eng.Claims != nil {
 		eng.Loop("intents", eng.intents.deleteLoop)
+		eng.cleaning.Go(func() { eng.intents.heartbeat.run(eng.working, eng.intents.store) })
 		eng.cleaning.Go(func() { eng.Discards.Run(eng.working) })
 	}
 }
@@ -208,6 +210,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 			r.startPartitions(s)
 		}
 	}
+	eng.queued.follow(former, v)
 	for s := range v.Steps() {
 		if eng.runners[s.UID] == nil {
 			eng.add(s)
@@ -246,7 +249,7 @@ func (eng *Engine) remove(r *runner) {
 }
 
 // Close stops fetching and lets in-flight tasks finish until ctx ends. If any tasks remain, it cancels them with ErrStopped and
-// returns an error. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once all
+// returns an error. Records that are only waiting, for a retry or a limit, are left for redelivery. Close returns once all
 // goroutines have exited. It does not close the Backend or the Sender.
 func (eng *Engine) Close(ctx context.Context) error {
 	eng.stopFetching(flow.ErrStopped)
@@ -254,6 +257,7 @@ func (eng *Engine) Close(ctx context.Context) error {
 	eng.closed = true
 	for _, r := range eng.runners {
 		for _, r := range r.all() {
+			r.endQueue(errPaused)
 			r.wake()
 		}
 	}

@@ -38,7 +38,7 @@ const (
 	maxConcurrentDeletes = 32
 )
 
-// intentStore.create returns these errors if the attempt has already been started.
+// An Intent has one of these errors if the attempt has already been started.
 var (
 	errIntentCutOff error = cutOffError{}
 	errCopyInFlight       = errors.New("a copy of the event is making this call")
@@ -65,6 +65,8 @@ type intentNote struct {
 	intentName `json:"-"`
 	// Token identifies the task that stored this note. Only that task may make the call.
 	Token string `json:"token"`
+	// Process names the heartbeat that lists Token while the task is at work. Older releases and workflows with a call log omit it.
+	Process string `json:"process,omitempty"`
 	// Record is a hash that identifies the log record that caused the call. A task that finds a different hash here is delivering a
 	// duplicate of the event. It waits for the call to end, until Deadline at the latest.
 	Record   string    `json:"record"`
@@ -80,11 +82,18 @@ func (i *intentNote) encode() []byte {
 	return text
 }
 
+func decodeIntent(text []byte) *intentNote {
+	i := new(intentNote)
+	_ = json.Unmarshal(text, i) // an unreadable intent stays empty, and so stands for a call that was cut off
+	return i
+}
+
 // intentStore keeps intents in the payload store. An intent is a marker that is written before an at-most-once call, so that nobody sends
 // the same attempt again. The store is safe for concurrent use.
 type intentStore struct {
-	store *claimcheck.Checkroom
-	added chan struct{} // signals an addition to lingering; capacity 1
+	store     *claimcheck.Checkroom
+	added     chan struct{} // signals an addition to lingering; capacity 1
+	heartbeat heartbeat
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
@@ -101,30 +110,40 @@ type lingeringIntent struct {
 
 // newIntentStore returns an intentStore that deletes nothing until deleteLoop is called.
 func newIntentStore(store *claimcheck.Checkroom) *intentStore {
-	return &intentStore{store: store, added: make(chan struct{}, 1)}
+	return &intentStore{store: store, added: make(chan struct{}, 1), heartbeat: heartbeat{process: scope.Key(rand.Text()), added: make(chan struct{}, 1)}}
 }
 
-// create marks an attempt at an at-most-once call as started. It fails if any task has already done so. Send the call only on success.
-func (s *intentStore) create(ctx context.Context, i *intentNote) error {
+// create marks an attempt at an at-most-once call as started. If another task has already done so, it returns that task's intent.
+func (s *intentStore) create(ctx context.Context, i *intentNote) (*intentNote, error) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
-	i.Token = s.takeToken(i.intentName)
 	text, err := s.store.FirstNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL, func([]byte) bool { return true })
 	if err != nil {
 		s.keepToken(i)
-		return fmt.Errorf("store the intent of a call that is not repeatable: %w", err)
+		return nil, fmt.Errorf("store the intent of a call that is not repeatable: %w", err)
 	}
-	var first intentNote
-	switch err := json.Unmarshal(text, &first); {
-	case err != nil:
-	case first.Token == i.Token:
-		return nil
-	case first.Finished && first.Route == i.Route:
-		return ErrCopyFinished
-	case first.Record != i.Record && time.Now().Before(first.Deadline):
-		return errCopyInFlight
+	if first := decodeIntent(text); first.Token != i.Token {
+		return first, nil
 	}
-	return errIntentCutOff
+	return nil, nil
+}
+
+// read returns an intent. It returns nil if there is none, or if this process knows that the call was never sent.
+func (s *intentStore) read(ctx context.Context, name intentName) (*intentNote, error) {
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	text, err := s.store.Note(ctx, name.Namespace, name.note())
+	if errors.Is(err, claimcheck.ErrNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i := decodeIntent(text); i.Token == "" || i.Token != s.unsent[name] {
+		return i, nil
+	}
+	return nil, nil
 }
 
 // withdraw undoes this task's call to create, so that the at-most-once call may be sent again. It ignores the cancellation of ctx.
@@ -229,10 +248,12 @@ type Intent struct {
 
 	sender   *sender
 	note     intentNote
-	timeout  time.Duration // how long duplicates of the event wait for the outcome
+	timeout  time.Duration // how long the call may take
 	stored   bool          // true if this task wrote the intent to the payload store
 	err      error         // why the attempt was not sent
 	answered bool
+	first    *intentNote // the intent of another task that has started the attempt, if any
+	toSink   bool        // see newSinkIntent
 }
 
 func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
@@ -247,7 +268,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	if in.lease != nil {
 		lease = in.lease.ID() // add the lease, because a join that is redone may combine more answers into a different event
 	}
-	return &Intent{sender: snd, timeout: min(eng.Timeout(s), Patience), note: intentNote{
+	return &Intent{sender: snd, timeout: eng.Timeout(s), note: intentNote{
 		intentName: intentName{
 			Namespace: s.Channel.Namespace,
 			Attempt:   scope.Of(run.Entry, key, run.LastWait, strconv.Itoa(run.Redrives), strconv.Itoa(number)),
@@ -255,6 +276,29 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 		Record: scope.Of(in.view().Name()),
 		Route:  scope.Of(s.UID, string(run.Way.Order()), lease),
 	}}
+}
+
+// newSinkIntent returns the intent for a reply or a dead letter. All attempts share it, and it is finished as soon as the call succeeds,
+// because there is no answer to store.
+func (snd *sender) newSinkIntent(s *flow.Step, key string) *Intent {
+	i := snd.newIntent(s, key, 0)
+	if i != nil {
+		i.toSink, i.note.Route = true, ""
+	}
+	return i
+}
+
+// yieldTo returns why the attempt is not sent, given that another task has stored the intent first. It may wait for that task.
+func (i *Intent) yieldTo(ctx context.Context, first *intentNote) error {
+	switch {
+	case first.Finished && first.Route == i.note.Route:
+		return ErrCopyFinished
+	case first.Record != i.note.Record && time.Now().Before(first.Deadline):
+		return errCopyInFlight
+	case first.Process != "":
+		return i.awaitHolder(ctx, first)
+	}
+	return errIntentCutOff
 }
 
 // Guard sends req through the callback, but first stores a marker that keeps anyone from sending this attempt again. If that fails, req is
@@ -278,6 +322,9 @@ func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egr
 	} else if i.store(ctx) == nil { // store the intent up front, because a custom Sender may ignore BeforeSend
 		res = send()
 	}
+	if i.first != nil { // wait only now, when the request no longer takes up a slot at its server
+		i.err = i.yieldTo(ctx, i.first)
+	}
 	if i.err != nil {
 		return egress.Result{Err: i.err, Body: []byte(i.err.Error())}
 	}
@@ -285,15 +332,24 @@ func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egr
 }
 
 func (i *Intent) store(ctx context.Context) error {
-	if !i.Logged {
-		i.note.Deadline = time.Now().Add(i.timeout)
+	intents := i.sender.r.eng.intents
+	if i.note.Token = intents.takeToken(i.note.intentName); !i.Logged {
+		i.note.Deadline, i.note.Process = time.Now().Add(min(i.timeout, Patience)), intents.heartbeat.process
+		intents.heartbeat.hold(i.note.Token, i.sender)
 	}
-	i.err = i.sender.r.eng.intents.create(ctx, &i.note)
-	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, errCopyInFlight) {
+	if i.first, i.err = intents.create(ctx, &i.note); i.err != nil {
 		i.err = fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, i.err)
+	} else if i.first != nil {
+		i.err = errCopyInFlight
+	}
+	if i.stored = i.err == nil; !i.stored {
+		i.release()
 	}
 	return i.err
 }
+
+// release takes the intent out of the heartbeat, so that other tasks stop waiting for its call.
+func (i *Intent) release() { i.sender.r.eng.intents.heartbeat.release(i.note.Token) }
 
 // Waits reports whether the attempt was postponed, because the payload store is down or a duplicate event is making the call.
 func (i *Intent) Waits() bool {
@@ -305,24 +361,32 @@ func (i *Intent) Waits() bool {
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
-	case i.stored && again:
+	case i.stored && (again || i.toSink && !mayHaveActed(*res)):
 		i.sender.r.eng.intents.withdraw(i.sender.r.work, &i.note)
+		i.release()
 	default:
-		i.answered = res.Err == nil && !i.Logged
+		if i.toSink && res.Err == nil {
+			i.sender.r.eng.intents.finish(i.sender.r.work, &i.note)
+		}
+		if i.answered = res.Err == nil && !i.Logged && !i.toSink; !i.answered {
+			i.release()
+		}
 		i.sender.intents = append(i.sender.intents, i)
 	}
 }
 
-// forgetAnswers is called when a task starts over from its record. The answers to its at-most-once calls are then lost, so finishIntents
-// must not record them as safely stored.
+// forgetAnswers is called when a task starts over from its record, or ends. The answers to its at-most-once calls are then gone from
+// memory, so finishIntents must not record them as safely stored, and no other task should wait for them.
 func (snd *sender) forgetAnswers() {
 	for _, i := range snd.intents {
 		i.answered = false
+		i.release()
 	}
 }
 
 // finishIntents marks the task's at-most-once calls as finished, so that duplicates of the event are discarded from now on.
 func (snd *sender) finishIntents(ending flow.Ending) {
+	defer snd.forgetAnswers()
 	// An answer that is still waiting to be forwarded (SetAside) is not safe yet. If it turns out to be unreadable, the event starts over,
 	// and must not be discarded as a duplicate of itself.
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {

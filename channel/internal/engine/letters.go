@@ -19,7 +19,7 @@ import (
 // after the policy's last retry the task keeps trying, with longer pauses.
 func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	switch {
-	case s.DeadLetter == nil, t.awaitsKey(s):
+	case s.DeadLetter == nil, t.awaitsKey(s), t.at.hadOnlyCall(s, &t.at.Tried):
 		return t.withoutSink(s)
 	case s.DeadLetterBroker != nil:
 		return t.deadLetterToBroker(s)

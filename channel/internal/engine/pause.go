@@ -22,8 +22,8 @@ import (
 // delivered when the subscription resumes.
 const HeldPurpose = sidelog.Paused
 
-// errPaused cancels a queued request when its step is paused. It wraps ErrStopped, so that observers do not count a failure.
-var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", flow.ErrStopped)
+// errPaused cancels a queued request at a pause or a shutdown. It wraps ErrStopped, so that observers do not count a failure.
+var errPaused = fmt.Errorf("its step is paused, or this process no longer calls it: %w", flow.ErrStopped)
 
 // suspend gracefully stops a runner whose subscription is paused or reassigned to another process. eng.mu must be held.
 func (r *runner) suspend() {

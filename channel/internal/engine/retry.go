@@ -38,11 +38,40 @@ func (at *LegState) maxAttempts(s *flow.Step) int { return s.Policy.Retry + 1 }
 
 // noMoreAttempts reports whether the attempts at the current destination are used up, or the last result is not retryable.
 func (at *LegState) noMoreAttempts(s *flow.Step, tried *flow.Tried) bool {
-	return tried.Attempts > 0 && (tried.Attempts >= at.maxAttempts(s) || !egress.Retryable(tried.Last))
+	return tried.Attempts > 0 && (tried.Attempts >= at.maxAttempts(s) || !egress.Retryable(tried.Last) || at.hadOnlyCall(s, tried))
+}
+
+// isUnrepeatable reports whether the destination of a leg must not be called twice for one event.
+func isUnrepeatable(s *flow.Step, leg flow.Leg) bool {
+	switch leg {
+	case flow.ToReply:
+		return s.Reply != nil && s.Reply.Unrepeatable
+	case flow.ToDeadLetter:
+		return s.DeadLetter != nil && s.DeadLetter.Unrepeatable
+	}
+	return leg == flow.ToStep && s.Unrepeatable
+}
+
+// overridesRetry reports whether the current destination is unrepeatable, and Policy.Retry was not chosen for it.
+func (at *LegState) overridesRetry(s *flow.Step) bool {
+	return isUnrepeatable(s, at.Leg) && (at.Leg != flow.ToStep || s.StockRetry)
+}
+
+// hadOnlyCall reports whether the current destination may have acted on the event, and must not get it again despite Policy.Retry.
+func (at *LegState) hadOnlyCall(s *flow.Step, tried *flow.Tried) bool {
+	return tried.Attempts > 0 && at.overridesRetry(s) && mayHaveActed(tried.Last)
+}
+
+// mayHaveActed reports whether the target may have done its work. Errors are also compared by text, as they lose their type in a record.
+func mayHaveActed(res egress.Result) bool {
+	isCause := func(err error) bool {
+		return errors.Is(res.Err, err) || res.Err != nil && strings.Contains(res.Err.Error(), err.Error())
+	}
+	return res.Status != http.StatusTooManyRequests && !isCause(egress.ErrDial) && !isCause(egress.ErrNotSent) && !isCause(event.ErrPayloadGone)
 }
 
 // BeforeAttempt returns Undecided if an attempt should be made now. Otherwise the outcome is a wait or a permanent failure.
-// Sending a dead letter is retried forever, because the event has nowhere else to go.
+// Sending a dead letter is retried forever, unless its sink is unrepeatable: see toDeadLetter.
 func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
@@ -86,7 +115,7 @@ func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 		r.Pause = pauseUncounted(&s.Policy, time.Since(tried.UncountedSince), res.RetryAfter)
 	case !at.noMoreAttempts(s, tried):
 		r.Pause = s.Policy.Pause(tried.Attempts, res.RetryAfter)
-	case at.Leg != flow.ToDeadLetter:
+	case at.Leg != flow.ToDeadLetter, at.hadOnlyCall(s, tried):
 		r.Final = true
 	default:
 		tried.Attempts = max(tried.Attempts, at.maxAttempts(s))
@@ -166,11 +195,11 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 // uncounted reports whether a failed attempt is exempt from the retry limit. That is normally so if the target was only busy.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
-	case s.Unrepeatable && at.maxAttempts(s) == 1 && at.Leg == flow.ToStep && NotSent(res):
-		// This at-most-once step has a single attempt. Do not spend it on a request that was never sent.
+	case isUnrepeatable(s, at.Leg) && (at.maxAttempts(s) == 1 || at.overridesRetry(s)) && NotSent(res):
+		// This at-most-once destination has a single attempt. Do not spend it on a request that was never sent.
 	case !res.Busy:
 		return false
-	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), s.Unrepeatable && at.Leg == flow.ToStep && mayBeFromProxy(res):
+	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), isUnrepeatable(s, at.Leg) && (unanswered(res) || mayBeFromProxy(res)):
 		// Count the attempt: the target may have received the event, and an uncounted retry could deliver the event twice.
 		return false
 	}

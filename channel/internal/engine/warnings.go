@@ -119,6 +119,15 @@ func (w *Warner) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Eve
 	w.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
 }
 
+// trapsOfCall warns if a destination of s does not get what its annotations ask for.
+func (eng *Engine) trapsOfCall(s *flow.Step, e *event.Event) {
+	for _, k := range [...]trap.Kind{trap.RetryInherited, trap.AnnotationIgnored} {
+		if trap.Has(s, k) {
+			eng.logTrap(s, k, e)
+		}
+	}
+}
+
 // trapsOfAnswer warns if an answer suggests a misconfigured flow. It is called for steps that call no URL, or that answer by callback.
 func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	switch {

@@ -75,7 +75,20 @@ type Subscription struct {
 	Subscriber, Reply, DeadLetter *flow.Destination
 	Delivery                      *sequence.Delivery
 	Step                          Step
+	// OfReply and OfDeadLetter are the annotations of those destinations' Services.
+	OfReply, OfDeadLetter Annotations
+	// Inherits says whose Delivery the subscription has taken, for lack of its own.
+	Inherits Inheritance
 }
+
+// Inheritance is where a delivery spec comes from. The zero value means the subscription itself.
+type Inheritance uint8
+
+// The values of Inheritance.
+const (
+	FromChannel Inheritance = iota + 1
+	FromBroker
+)
 
 // Step describes a subscriber that is called by its URL.
 type Step struct {
@@ -103,6 +116,12 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *flow.Subscr
 	if s.Delivery.Silent() && !out.Unrepeatable {
 		out.Policy.Retry = b.Retry
 	}
+	if out.Unrepeatable && s.Inherits != 0 && out.Policy.Retry > 0 {
+		out.StockRetry = s.Inherits == FromBroker && isStock(s.Delivery)
+		out.RetryInherited = !out.StockRetry
+	}
+	s.OfReply.applyAs(asReply, s.Reply, out)
+	s.OfDeadLetter.applyAs(asSink, s.DeadLetter, out)
 	switch to, step := s.Subscriber, &s.Step; {
 	case to == nil:
 	case to.Channel == "":
@@ -112,6 +131,7 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *flow.Subscr
 		step.Apply(out.Subscriber)
 		if shadow, err := shadow.Of(out.Subscriber, step.ShadowURL, cmp.Or(step.ShadowShare, 1)); err == nil {
 			step.OfShadow.limit(&shadow.Target)
+			step.OfShadow.warnOfIgnored(asShadow, &shadow.Target, out)
 			out.Shadow = shadow
 		}
 	case c.Spec.AwaitFlows && !(out.Part.Filter && s.Reply == nil):

@@ -151,6 +151,9 @@ type TriggerOfChannel struct {
 	// BackoffMax is the Trigger's delivery.backoffMax, or the Broker's if the Trigger inherits its delivery settings.
 	// +optional
 	BackoffMax string `json:"backoffMax,omitempty"`
+	// InheritsDelivery means that the Trigger has no delivery spec, so Subscriber has the Broker's.
+	// +optional
+	InheritsDelivery bool `json:"inheritsDelivery,omitempty"`
 	// Workflow is the UID of the SidestepWorkflow that subscribes to these events in place of a Trigger.
 	// +optional
 	Workflow types.UID `json:"workflow,omitempty"`

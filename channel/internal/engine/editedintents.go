@@ -1,0 +1,59 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+// checkCutOffCall dead-letters an event whose unrepeatable call was cut off, if an edit has since removed the step or made it repeatable.
+// A step that is still unrepeatable needs no such check, because its next attempt finds the intent.
+func (t *task) checkCutOffCall(s *flow.Step) Outcome {
+	if t.r.eng.intents == nil || t.at.Leg != flow.ToStep || t.at.Travel != flow.Stored || t.in.ahead != nil || s.Workflow != nil {
+		return Outcome{}
+	}
+	at, way, redelivered := t.at, flow.WayOf(t.at.Event), t.in.rec.Redelivered
+	if !redelivered && s.Unedited(at.Steps, way) || t.sender.noIntentIn == t.view.Epoch() || s.StoppedHere() || flow.ContextIn(at.Event).Returning {
+		return Outcome{}
+	}
+	if s.Part.Flow != "" && !t.recallVersions(s, way) {
+		return Outcome{Verdict: OthersAway}
+	}
+	for n, former := range s.FormerSteps(at.Steps, way) {
+		replaced := n == 0 && (former.Now == nil || former.Now.Identity() != former.Identity)
+		if former.Now != nil && former.Now.Unrepeatable || !replaced && !redelivered {
+			continue
+		}
+		i, timeout := t.sender.newIntent(s, flow.RunOf(at.Event).Key(former.Identity), at.Tried.Attempts), ShortWait
+		if replaced {
+			timeout = noteTimeout
+		}
+		ctx, cancel := context.WithTimeout(t.r.work, timeout)
+		first, err := t.r.eng.intents.read(ctx, i.note.intentName)
+		// Wait for the store only if the event's own step was replaced. Otherwise its outage would hold up every redelivery.
+		if cancel(); err != nil && replaced {
+			return Outcome{Verdict: StoreAway}
+		} else if err != nil {
+			break
+		} else if first == nil {
+			continue
+		}
+		if i.err = i.yieldTo(t.r.work, first); i.Waits() {
+			return Outcome{Verdict: OthersAway}
+		}
+		res := egress.Result{Err: i.err, Body: []byte(i.err.Error()), Attempts: at.Tried.Attempts + 1}
+		if i.End(&res, false); errors.Is(i.err, ErrCopyFinished) {
+			return EndAs(flow.Repeated)
+		}
+		if now := former.Now; now != nil {
+			return FailedAt("", res).At(now, Position{Event: at.Event, Steps: now.Steps(), Travel: flow.Stored})
+		}
+		res.Err = fmt.Errorf("%w (%w)", res.Err, flow.ErrStepRemoved)
+		return FailedAt(s.Channel.URL, res).At(s, Position{Event: at.Event, Steps: former.Steps, Travel: flow.Stored})
+	}
+	t.sender.noIntentIn = t.view.Epoch()
+	return Outcome{}
+}

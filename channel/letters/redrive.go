@@ -287,9 +287,7 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	// at once. If a branch reported the failure to its join (InJoin), there is nothing to clear: the client gets the join's answer, not the
 	// branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
-		run := flow.ContextOf(letter.Event)
-		run.Caller.Workflow = false // a redriven run fetches its inner flow's answer again, as a client does
-		undo = engine.Reopen(st.Working, run.On(letter.Event))
+		undo = engine.Reopen(st.Working, letter.Event)
 	}
 	purpose := sidelog.Redriven
 	if engine, ok := st.Engine.(queuer); ok {

@@ -179,11 +179,11 @@ func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record, number uin
 	return sidelog.Queues(backend.PartitionOf(r, true, max(s.Channel.Partitions, 1)))
 }
 
-// Reopen is called before a dead letter is redriven. It clears the failure that was stored as the answer for the event's sender. If the
-// sender is a workflow, the failure stays, because the workflow has already handled it.
+// Reopen is called before a dead letter is redriven. It clears the failure that was stored as the answer for the event's sender. That
+// may be a workflow run, which fetches the answer again when it is redriven.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
-	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
+	if caller.ID != "" && e.eng.Answers != nil {
 		if failure := e.eng.Answers.Reopen(ctx, caller); failure != nil {
 			return func() {
 				e.eng.Answers.TryPut(ctx, &callers.Owed{Caller: caller, Answer: callers.Answer{Failure: failure}})

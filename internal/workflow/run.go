@@ -22,7 +22,7 @@ type Run struct {
 	// Chose, if not nil, is called with each decision of an "if", a switch or a loop.
 	Chose func(at StageID, choice int)
 	// Took, if not nil, is called when a task consumes a signal (a late answer or an event).
-	Took func(task, round string, l *Mail)
+	Took func(task string, l *Mail)
 	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
 	Lost func(task string, fault *Error)
 	// Caught, if not nil, is called when a catch clause handles a task's error and does not retry.

@@ -41,6 +41,8 @@ type Mail struct {
 	Failure *Error  `json:"failure,omitempty"`
 	// OfFlow marks the answer of a called flow. It is not buffered, because a call finds a flow's earlier answer by itself.
 	OfFlow bool `json:"ofFlow,omitempty"`
+	// Round is set for Run.Took. It names the loop iteration that has taken the mail, as Effect.Round does.
+	Round string `json:"-"`
 }
 
 // EventName returns the value for Mail.Event. Distinct pairs of source and id get distinct names.
@@ -152,7 +154,8 @@ func (at *activation) takeMail(names ...string) *Mail {
 		r.state.Heard = append(r.state.Heard[max(0, len(r.state.Heard)+1-maxMail):], l.Event)
 	}
 	if r.Took != nil {
-		r.Took(at.scope.task, at.scope.round, &l.Mail)
+		l.Round = at.scope.round
+		r.Took(at.scope.task, &l.Mail)
 	}
 	return &l.Mail
 }

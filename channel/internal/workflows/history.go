@@ -170,8 +170,8 @@ func (w *activation) recordEmit(effect *workflow.Effect, e *event.Event, err err
 	w.tapeStep()
 }
 
-func (w *activation) recordSignal(task, round string, l *workflow.Mail) {
-	step := history.Step{Kind: history.Answer, Task: task, Round: round, At: w.now(), Output: w.dataOf(&l.Message)}
+func (w *activation) recordSignal(task string, l *workflow.Mail) {
+	step := history.Step{Kind: history.Answer, Task: task, Round: l.Round, At: w.now(), Output: w.dataOf(&l.Message)}
 	switch {
 	case l.Event != "":
 		step.Kind = history.Heard

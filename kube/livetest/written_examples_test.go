@@ -68,7 +68,7 @@ func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 	pages, _ := filepath.Glob("../../docs/*.md")
 	tried := 0
 	for _, path := range append(pages, "../../README.md", "../../docs/design/upgrades.md", "../../docs/design/operations.md") {
-		if filepath.Base(path) == "tutorial-channel.md" {
+		if name := filepath.Base(path); name == "tutorial-channel.md" || name == "moving.md" {
 			continue // its commands need running pods, so kube/e2etest runs them
 		}
 		page, err := os.ReadFile(path)

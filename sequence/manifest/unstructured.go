@@ -27,9 +27,7 @@ func (o Loader) Unstructured(paths []string) (all []map[string]any, _ error) {
 			}
 		}
 	}
-	for _, f := range s.Files {
-		l.read(f.Name, f.Data)
-	}
+	s.decode()
 	if len(l.problems) > 0 {
 		return nil, l.problems
 	}

@@ -21,12 +21,6 @@ const dryRun = `kubectl() {
 }
 `
 
-const oldTrigger = `apiVersion: eventing.knative.dev/v1
-kind: Trigger
-metadata: {name: documented, namespace: default}
-spec: {broker: old, subscriber: {uri: "http://step.default.svc/"}}
-`
-
 // wrappedOrder is the output of the tutorial's "sidestep wrap --env" command.
 const wrappedOrder = `---
 apiVersion: messaging.sidestep.dev/v1alpha1
@@ -55,8 +49,6 @@ func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 	in.kubectl("", "wait", "--for=condition=Established", "crd/sequences.flows.knative.dev")
 	in.kubectl("{apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: Namespace, metadata: {name: shop}},"+
 		"{apiVersion: v1, kind: Namespace, metadata: {name: monitoring}}]}", "apply", "-f", "-")
-	in.kubectl(oldTrigger, "apply", "-f", "-")
-	defer in.kubectl(oldTrigger, "delete", "-f", "-")
 
 	dir := t.TempDir()
 	if err := firstError(os.Mkdir(filepath.Join(dir, "dist"), 0o700), os.Mkdir(filepath.Join(dir, "deploy"), 0o700),

@@ -19,7 +19,7 @@ type Payload interface {
 }
 
 // PassingOn returns a copy of e, an answer without a body, with the Payload, content type and encoding of the event whose link it
-// returned. The answer may name another content type, except those that frameworks add to any response by default.
+// returned. The answer may name another content type, except the types that frameworks add to any response by default.
 func (e *Event) PassingOn(linked *Event) *Event {
 	c := e.withOwnRare()
 	c.Data, c.Payload, c.rare.encoding = nil, linked.Payload, cmp.Or(linked.ContentEncoding(), e.ContentEncoding())

@@ -45,7 +45,7 @@ func (w *Watch) Listen(events Keys) bool {
 	return true
 }
 
-// Signals lists the mailbox's answers and events, except those that are leased. It also reports whether an event is still on its way there.
+// Signals lists the mailbox's answers and events that are not leased. It also reports whether an event is still on its way there.
 func (w *Watch) Signals() (ids []ID, forwarding bool) {
 	w.j.mu.Lock()
 	defer w.j.mu.Unlock()

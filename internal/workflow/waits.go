@@ -24,7 +24,7 @@ type Wait struct {
 	Event bool
 	// Until is the deadline for a promised answer. Zero means no deadline.
 	Until time.Time
-	// Key and Target are those of the Effect whose answer is awaited.
+	// Key and Target come from the Effect whose answer is awaited.
 	Key, Target string
 }
 

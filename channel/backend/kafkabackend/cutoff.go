@@ -31,7 +31,7 @@ func (b *Backend) watchReach() {
 	}
 }
 
-// neededAmong returns one of the brokers without which the group cannot deliver, or nil.
+// neededAmong returns a broker from the list without which the group cannot deliver, or nil.
 func (g *localGroup) neededAmong(brokers []*transport.Broker) *transport.Broker {
 	if len(brokers) == 0 {
 		return nil

@@ -486,7 +486,7 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit returns a step's reply with what it inherits from the step's input event: the Context, and the attributes in Channel.Carried.
+// Inherit returns a step's reply with the input event's Context, and with its attributes that Channel.Carried names.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
 	if names := s.Channel.Carried(); names != "" {
 		reply = reply.Inherit(got, names)

@@ -20,13 +20,13 @@ type Request struct {
 	From Source
 	// Flow is NAME or KIND/NAME. Namespace may be empty for files.
 	Namespace, Flow string
-	// Name is the copy's name. The default is that of an existing copy, or the flow's name with a suffix.
+	// Name is the copy's name. The default is an existing copy's name, or the flow's name with a suffix.
 	Name string
 	// To is the kind of channel, or the class of Broker. The default is Sidestep's.
 	To string
 }
 
-// Plan is what to apply now, and what the user has to know.
+// Plan has the objects to apply now, and notes for the user.
 type Plan struct {
 	Objects []map[string]any
 	Notes   []string
@@ -43,7 +43,7 @@ type move struct {
 	triggers map[string]object
 	// waiting is the first reason why the copy must not get events yet.
 	waiting string
-	// obsolete lists what is deleted with the old flow, as kubectl names it.
+	// obsolete lists the objects to delete with the old flow, as kubectl names them.
 	obsolete []string
 }
 
@@ -191,7 +191,7 @@ func (m *move) added(o object) bool {
 	return o.text("metadata", "labels", copyLabel) == sequence.ChildName(m.old.name(), "")
 }
 
-// add puts a new object into the plan. If it is among the existing objects, add takes and returns the existing one.
+// add puts a new object into the plan. If it is among the existing objects, add takes and returns that object.
 func (m *move) add(o object, existing []object) (object, error) {
 	i := slices.IndexFunc(existing, func(e object) bool { return e.name() == o.name() && sameNamespace(e.namespace(), o.namespace()) })
 	switch {

@@ -60,7 +60,7 @@ func (m *move) senders(ctx context.Context) (found []string) {
 	return slices.Compact(found)
 }
 
-// addressPattern matches the old flow's URLs: those with a host of its own, and those with a path on a shared host.
+// addressPattern matches the old flow's URLs, which have a host of their own or a path on a shared host.
 func (m *move) addressPattern() *regexp.Regexp {
 	namespace := cmp.Or(regexp.QuoteMeta(m.Namespace), `[-\w]+`)
 	channel, path := entrance(m.old), entrance(m.old)

@@ -21,7 +21,7 @@ type Journey struct {
 	Hops []adminapi.Hop
 	// Recorded is true if Hops came from the history database. Hops then does not show when the event was written to a log.
 	Recorded bool
-	// Folded, if set, is drawn in place of Hops. The totals are still those of Hops.
+	// Folded, if set, is drawn in place of Hops. The totals still come from Hops.
 	Folded *adminapi.Folded
 }
 

@@ -78,7 +78,7 @@ func (h *workload) port() (int32, error) {
 }
 
 // move returns a shell script that moves the containers of all workloads into the first workload's pods. The commands are ordered
-// so that every Service stays available. The rules are those of Colocate, but names and ports cannot change.
+// so that every Service stays available. Colocate's rules apply, but names and ports cannot change.
 func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
 	c.retargetSpread(homes)
 	first := homes[0].deployment

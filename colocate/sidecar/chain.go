@@ -24,6 +24,8 @@ type chain struct {
 	owner  string // id under which the chain stores its payload files; "" if Config.Claims is not set
 	began  time.Time
 
+	timesFull uint64 // Sidecar.timesFull when the chain arrived
+
 	position
 	hasSlot bool // whether the chain holds a slot at its next step
 	waited  time.Duration
@@ -146,7 +148,7 @@ func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	switch {
 	case len(c.outcome.Ran) == 0 && c.limits.Wait > 0:
 		wait = min(wait, c.limits.Wait)
-	case c.limits.SpillAfter >= 0:
+	case c.limits.SpillAfter >= 0 && !c.staysInPod():
 		wait = min(wait, c.limits.SpillAfter)
 	}
 	if len(c.outcome.Ran) > 0 {
@@ -183,6 +185,9 @@ func (c *chain) risk(now time.Time) time.Duration {
 // needsCheckpoint reports whether the chain must stop so that the dispatcher can store the event. That is the case if a crash would lose
 // too much work, or if the event is scheduled for later delivery.
 func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
+	if c.limits.Budget > 0 && c.staysInPod() {
+		risk -= fullPodGrace
+	}
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 

@@ -73,7 +73,7 @@ func (s *Server) serveChain(ctx *fasthttp.RequestCtx) {
 	}
 	c := &chain{
 		s: s.s, slip: slip, limits: limits, stepwise: limits.Stepwise, replies: budget.Replies{Budget: s.s.memory},
-		position: position{at: limits.Start, end: len(slip.calls), first: true, tracing: limits.Traced},
+		position: position{at: limits.Start, end: len(slip.calls), first: true, tracing: limits.Traced}, timesFull: s.s.timesFull.Load(),
 	}
 	c.scope, c.keys = wire.ParseKeys(string(h.Peek(wire.KeysHeader)))
 	if slip.Choose {
@@ -114,6 +114,7 @@ func (s *Server) admit(c *chain, length int64) bool {
 		s.s.chains.Add(-1)
 		return false
 	}
+	s.s.countIfFull()
 	first := c.next(&c.position).step
 	c.hasSlot = first.try()
 	if !c.hasSlot && c.limits.Wait <= 0 {

@@ -40,6 +40,9 @@ type Sidecar struct {
 	draining atomic.Bool
 	trusting atomic.Bool // whether at least one key is trusted
 	counts   counts
+
+	limitedSlots int           // the sum of Config.Concurrency
+	timesFull    atomic.Uint64 // see countIfFull
 }
 
 // slip is a verified routing slip (the signed list of steps to run), with each step resolved to a local address.
@@ -68,6 +71,7 @@ func New(c Config) (*Sidecar, error) {
 	s.memory = budget.New(s.Memory)
 	for _, p := range s.Allow {
 		limit := min(s.MaxInFlight, cmp.Or(s.Concurrency[p.Number], s.MaxInFlight))
+		s.limitedSlots += s.Concurrency[p.Number]
 		s.steps = append(s.steps, newStep(p, strconv.Itoa(int(p.Number)), limit))
 	}
 	s.byName, s.dialer.Timeout = make(map[string]*step, len(s.Names)), stepDialTimeout

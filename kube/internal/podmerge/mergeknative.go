@@ -96,8 +96,7 @@ func (c colocation) mergeLimits(group []*member) revisionLimits {
 		}
 	}
 	if all.ContainerConcurrency = min(sum, max(maxConcurrency, all.ContainerConcurrency)); sum > 0 {
-		c.Note("A pod takes %d events at a time for all steps together, and no step more than its own containerConcurrency. "+
-			"If the steps together take longer than dispatch.checkpointAfter (1s), the flow needs more pods or gets slower: raise that setting.", all.ContainerConcurrency)
+		c.Note("A pod takes %d events at a time for all steps together, and no step more than its own containerConcurrency.", all.ContainerConcurrency)
 	}
 	return all
 }

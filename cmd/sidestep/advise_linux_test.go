@@ -65,7 +65,7 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 	if line == nil {
 		t.Fatalf("it does not say how to start a sidecar:\n%s", text)
 	}
-	sidecar := exec.Command(filepath.Join(programs, "sidecar"), strings.Fields(line[1])...)
+	sidecar := exec.Command(filepath.Join(programs, "sidecar"), strings.Fields(strings.Replace(line[1], `"$(mktemp -d)"`, t.TempDir(), 1))...)
 	sidecar.Dir = t.TempDir() // start without a key file, as for a user whose dispatcher creates it later
 	if err := sidecar.Start(); err != nil {
 		t.Fatal(err)

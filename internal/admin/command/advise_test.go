@@ -109,15 +109,15 @@ func TestAPatchIsTheClustersOrALocalPod(t *testing.T) {
 	}
 	local := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
 		for i := range steps {
-			steps[i].Destination, steps[i].Name = fmt.Sprintf("http://127.0.0.1:910%d", i), strings.TrimPrefix(steps[i].Subscription, "shop/")
+			steps[i].Destination = fmt.Sprintf("http://127.0.0.1:910%d", i)
 		}
 	})
 	out, notes, _ := run(t, "kubectl-sidestep", local, "advise", "photos", "--patch")
-	if !strings.Contains(out, "--allow 9100,9101,9102 ") || !strings.Contains(out, "  - {service: frame, port: 9102}\n") {
+	if !strings.Contains(out, "--allow 9100,9101,9102 ") || !strings.Contains(out, "  - {service: small, port: 9100}\n  - {service: photos-9101,") {
 		t.Errorf("here it is %q, %s", out, notes)
 	}
-	if _, notes, status := run(t, "kubectl-sidestep", measuredFlow(t, nil), "advise", "photos", "--patch"); status == 0 || !strings.Contains(notes, "declare a Service") {
-		t.Errorf("of steps without a Service it says %d, %s", status, notes)
+	if _, notes, status := run(t, "kubectl-sidestep", measuredFlow(t, nil), "advise", "photos", "--patch"); status == 0 || !strings.Contains(notes, "on this machine") {
+		t.Errorf("of steps on other machines it says %d, %s", status, notes)
 	}
 	if _, notes, status := run(t, "kubectl-sidestep", local, "advise", "--patch"); status != exitUsage || !strings.Contains(notes, "say which flow") {
 		t.Errorf("without a flow it says %d, %s", status, notes)

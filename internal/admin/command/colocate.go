@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
-	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -154,9 +153,7 @@ func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []strin
 	if err == nil {
 		_, err = io.WriteString(a.Stdout, c.Objects)
 	}
-	for _, note := range c.Notes {
-		a.notes.Printf("%s\n", fit(terminal.Lines(note), a.notes.Width))
-	}
+	a.printNotes(c)
 	return err
 }
 

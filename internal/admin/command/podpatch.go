@@ -11,55 +11,50 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // patch returns the configuration change that moves the steps of a recommendation into one pod.
 func (a *app) patch(ctx context.Context, f *Fleet, one *advice) (string, error) {
-	if f.Together == nil {
-		return localPod(one)
+	var steps []adminapi.Step
+	for _, s := range one.steps {
+		steps = append(steps, s.Step)
 	}
-	services := make([]string, len(one.steps))
-	for i, s := range one.steps {
-		u, err := url.Parse(s.Destination)
-		if err != nil {
-			return "", err
-		}
-		host := strings.Split(u.Hostname(), ".")
+	c, err := colocationOf(steps, nil)
+	if err != nil {
+		return "", err
+	}
+	defer a.printNotes(c)
+	if f.Together == nil {
+		_, c.Name, _ = strings.Cut(one.Flow, "/")
+		err := colocateHere(ctx, f, c)
+		return c.Objects, err
+	}
+	var services []string
+	for _, s := range c.Steps {
+		host := strings.Split(s.URL.Hostname(), ".")
 		if len(host) < 3 || host[2] != "svc" {
-			return "", fmt.Errorf("%s is no Service of the cluster", one.Steps[i])
+			return "", fmt.Errorf("%s is no Service of the cluster", s.Name)
 		}
-		services[i] = host[1] + "/" + host[0]
+		services = append(services, host[1]+"/"+host[0])
+	}
+	if len(services) < 2 {
+		return "", ErrTooFewSteps
 	}
 	return f.Together(ctx, services)
 }
 
+// printNotes prints a colocation's remarks for the user.
+func (a *app) printNotes(c *Colocation) {
+	for _, note := range c.Notes {
+		a.notes.Printf("%s\n", fit(terminal.Lines(note), a.notes.Width))
+	}
+}
+
 // sidecarAddress is the sidecar's listen address in the LocalPod manifests that we print.
 const sidecarAddress = "127.0.0.1:9300"
-
-// localPod returns a LocalPod manifest, with setup instructions. A LocalPod lets processes on one machine share a sidecar, as in a pod.
-func localPod(one *advice) (string, error) {
-	namespace, name, _ := strings.Cut(one.Flow, "/")
-	var steps strings.Builder
-	var ports []string
-	for i, s := range one.steps {
-		u, err := url.Parse(s.Destination)
-		if err != nil {
-			return "", err
-		}
-		service, _, _ := strings.Cut(s.Name, "/")
-		switch {
-		case service == "":
-			return "", fmt.Errorf("%s is given by its address: declare a Service for it, and have the flow refer to that", one.Steps[i])
-		case !isHere(u):
-			return "", fmt.Errorf("%s is not on this machine", one.Steps[i])
-		}
-		ports = append(ports, u.Port())
-		fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", yamlName(service), u.Port())
-	}
-	return localPodText(namespace, name, strings.Join(ports, ","), steps.String()), nil
-}
 
 // yamlName quotes an object's name if YAML would not read it as text, as with no and 123.
 func yamlName(name any) string {
@@ -124,15 +119,13 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	if left < 2 {
 		return ErrTooFewSteps
 	}
-	c.Objects = terminal.Lines(localPodText(c.Namespace, c.Name, strings.Join(ports, ",")+` --claims "$(mktemp -d)"`, steps.String()) + services.String())
+	c.Objects = terminal.Lines(fmt.Sprintf(localPod, sidecarAddress, strings.Join(ports, ","), yamlName(c.Name), yamlName(c.Namespace), &steps) + services.String())
 	return nil
 }
 
-// localPodText returns a LocalPod manifest, headed by the command line that starts its sidecar. The allow argument lists the ports for the
-// sidecar's --allow flag, and may end with further flags.
-func localPodText(namespace, name, allow, steps string) string {
-	return fmt.Sprintf(`# Run this beside the steps:
-#   sidecar --listen %s --allow %s --trust-keys slip.pem.pub --await-keys
+// localPod is the format of a LocalPod manifest, headed by the command line that starts its sidecar.
+const localPod = `# Run this beside the steps:
+#   sidecar --listen %s --allow %s --claims "$(mktemp -d)" --trust-keys slip.pem.pub --await-keys
 # Add this to the files, and restart "dispatcher standalone" in the same folder
 # with --slip-key slip.pem, which makes the key:
 ---
@@ -142,5 +135,4 @@ metadata: {name: %s, namespace: %s}
 spec:
   sidecar: http://%[1]s
   steps:
-%[5]s`, sidecarAddress, allow, yamlName(name), yamlName(namespace), steps)
-}
+%[5]s`

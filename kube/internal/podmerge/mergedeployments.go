@@ -112,9 +112,8 @@ func (c colocation) deployment(ctx context.Context, group []*member, pod *corev1
 	var ports, old []string
 	var services []manifest
 	least, most := c.scaleBounds(group)
-	for i, m := range group {
+	for _, m := range group {
 		ports, old = append(ports, fmt.Sprint(m.newPort)), append(old, m.deployment.Name)
-		c.probePort(m, &pod.Spec.Containers[i])
 		if m.scaler != nil {
 			scaler.Metrics, scaler.Behavior = append(scaler.Metrics, m.metrics()...), cmp.Or(scaler.Behavior, m.scaler.Behavior)
 			if !reflect.DeepEqual(scaler.Behavior, m.scaler.Behavior) {
@@ -122,14 +121,11 @@ func (c colocation) deployment(ctx context.Context, group []*member, pod *corev1
 			}
 		}
 		s := m.service.Spec.DeepCopy()
-		s.ClusterIP, s.ClusterIPs = "", nil
+		s.ClusterIP, s.ClusterIPs, s.Ports = "", nil, m.servicePorts()
 		// Point the Service at the shared pod. Reuse the selector's keys, because "kubectl apply" cannot remove a key set by another tool.
 		for key := range s.Selector {
 			pod.Labels[key] = cmp.Or(pod.Labels[key], c.Name)
 			s.Selector[key] = pod.Labels[key]
-		}
-		for i, p := range s.Ports {
-			s.Ports[i].TargetPort = m.moved(p.TargetPort)
 		}
 		if m.service.Annotations[scrapePort] == fmt.Sprint(m.oldPort) {
 			m.service.Annotations[scrapePort] = fmt.Sprint(m.newPort)
@@ -185,6 +181,9 @@ func (c colocation) checkOtherServices(ctx context.Context, group []*member, pod
 			return fmt.Errorf("the Service %s leads to %s, which would no longer run its step: first apply your own Service again", s.Name, c.Name)
 		}
 		c.noteSelector("Service "+s.Name, selectorOf(&s), group, pod)
+		for _, m := range group {
+			m.stillNeeded = m.stillNeeded || selects(selectorOf(&s), &m.pod) && !selects(selectorOf(&s), pod)
+		}
 	}
 	return err
 }

@@ -20,7 +20,9 @@ import (
 // member is a step that may move into the shared pod. Its deployment field is nil if the step is a Knative Service.
 type member struct {
 	workload
-	pod              corev1.PodTemplateSpec // has one container
+	pod              corev1.PodTemplateSpec // for Colocate, it has one container
+	hosts            bool                   // the other steps move into this step's Deployment, so its names and labels stay
+	stillNeeded      bool                   // a Service that is no step leads to the step's own pods
 	oldPort, newPort int32
 	portEnv          string   // the variable that sets the port, in the form of Colocation.PortEnv; "" if unknown
 	least, most      int64    // scale bounds; 0 for none
@@ -34,9 +36,11 @@ type member struct {
 
 // otherPorts returns the step's ports that do not receive events, such as a metrics port. They keep their numbers in the shared pod.
 func (m *member) otherPorts() (all []int32) {
-	for _, p := range m.pod.Spec.Containers[0].Ports {
-		if p.ContainerPort != m.oldPort {
-			all = append(all, p.ContainerPort)
+	for _, c := range slices.Concat(m.pod.Spec.InitContainers, m.pod.Spec.Containers) {
+		for _, p := range c.Ports {
+			if p.ContainerPort != m.oldPort {
+				all = append(all, p.ContainerPort)
+			}
 		}
 	}
 	return all
@@ -49,6 +53,15 @@ func (m *member) moved(port intstr.IntOrString) intstr.IntOrString {
 		n = m.newPort
 	}
 	return intstr.FromInt32(n)
+}
+
+// servicePorts returns the ports of the step's Service, with their targets in the shared pod.
+func (m *member) servicePorts() []corev1.ServicePort {
+	ports := slices.Clone(m.service.Spec.Ports)
+	for i, p := range ports {
+		ports[i].TargetPort = m.moved(p.TargetPort)
+	}
+	return ports
 }
 
 // podWide returns the settings that apply to all containers of a pod, and cannot be merged.
@@ -130,19 +143,35 @@ func (c colocation) scaleBounds(group []*member) (least, most int64) {
 	return least, most
 }
 
-// merge returns a pod with one container for each of the given steps, in order. It assigns each step a unique port (newPort).
+// merge returns a pod with the containers of the given steps, in order. It assigns each step a unique port (newPort).
 func (c colocation) merge(group []*member) *corev1.PodTemplateSpec {
 	c.assignPorts(group)
 	pod := c.mergeSettings(group)
-	for i, m := range group {
+	for _, m := range group {
+		if m.hosts {
+			own := m.pod.Spec.DeepCopy()
+			own.TerminationGracePeriodSeconds = pod.Spec.TerminationGracePeriodSeconds
+			pod.Spec = *own
+			continue
+		}
+		first := len(pod.Spec.Containers)
 		m.moveInto(&pod.Spec)
-		for j, p := range pod.Spec.Containers[i].Ports {
-			if p.Name != "" && namedPort(&pod.Spec, p.Name) != p.ContainerPort {
-				pod.Spec.Containers[i].Ports[j].Name = ""
-				c.Note("Port %d of %s loses its name %s, which another step has: scrape it by its number or Service.", p.ContainerPort, m.service.Name, p.Name)
+		if m.deployment != nil {
+			c.probePort(m, &pod.Spec.Containers[first])
+		}
+		for _, added := range pod.Spec.Containers[first:] {
+			for i, p := range added.Ports {
+				if p.Name != "" && namedPort(&pod.Spec, p.Name) != p.ContainerPort {
+					added.Ports[i].Name = ""
+					c.Note("Port %d of %s loses its name %s, which another step has: scrape it by its number or Service.", p.ContainerPort, m.service.Name, p.Name)
+				}
 			}
 		}
 		maps.Copy(pod.Labels, usersOwn(m.pod.Labels))
+	}
+	if group[0].hosts {
+		pod.Labels = group[0].pod.Labels
+		return pod
 	}
 	for _, key := range slices.Sorted(maps.Keys(pod.Labels)) {
 		if slices.ContainsFunc(group, func(m *member) bool { return m.pod.Labels[key] != pod.Labels[key] }) {
@@ -199,8 +228,10 @@ func (m *member) moveInto(pod *corev1.PodSpec) {
 	for _, c := range from.InitContainers {
 		pod.InitContainers = append(pod.InitContainers, rename(c))
 	}
-	m.movePort(&from.Containers[0])
-	pod.Containers = append(pod.Containers, rename(from.Containers[0]))
+	for _, c := range from.Containers {
+		m.movePort(&c)
+		pod.Containers = append(pod.Containers, rename(c))
+	}
 	for _, s := range from.ImagePullSecrets {
 		if !slices.Contains(pod.ImagePullSecrets, s) {
 			pod.ImagePullSecrets = append(pod.ImagePullSecrets, s)

@@ -6,9 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -77,68 +75,61 @@ func (h *workload) port() (int32, error) {
 	return 0, fmt.Errorf("no container of %s has the port %s of Service %s", h.deployment.Name, p.TargetPort.StrVal, h.service.Name)
 }
 
-// move returns a shell script that moves the containers of all workloads into the first workload's pods. The commands are ordered
-// so that every Service stays available. Colocate's rules apply, but names and ports cannot change.
-func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
+// mergeIntoFirst returns a patch for the first step's pod template, and the steps whose Deployments the patch replaces.
+func (c colocation) mergeIntoFirst(ctx context.Context, homes []*member) (template map[string]any, moved []*member, err error) {
 	c.retargetSpread(homes)
-	first := homes[0].deployment
-	into := first.Spec.Template.Spec.DeepCopy()
-	var added corev1.PodSpec
-	group := []*member{homes[0]} // one step for each Deployment
-	var clashes []error
-	for _, h := range homes[1:] {
-		if slices.ContainsFunc(group, func(m *member) bool { return m.deployment.Name == h.deployment.Name }) {
-			continue
-		}
-		if why := cmp.Or(h.staysAlone(), h.misfit(group)); why != "" {
-			clashes = append(clashes, fmt.Errorf("%s: %s", h.service.Name, why))
-		}
-		if slices.ContainsFunc(group, func(m *member) bool { return m.oldPort == h.oldPort }) {
-			clashes = append(clashes, fmt.Errorf(`%s: its port %d is taken; "sidestep colocate" can move it`, h.service.Name, h.oldPort))
-		}
-		if h.least != homes[0].least || h.scaler != nil || homes[0].scaler != nil {
-			c.Note("%s gets the replicas and any autoscaler of %s.", h.service.Name, first.Name)
-		}
-		group = append(group, h)
-		from := &h.deployment.Spec.Template.Spec
-		clashes = append(clashes, conflict(h.deployment.Name, from, into))
-		for _, spec := range []*corev1.PodSpec{into, &added} {
-			spec.Containers = append(spec.Containers, from.Containers...)
-			spec.InitContainers = append(spec.InitContainers, from.InitContainers...)
-			spec.Volumes = append(spec.Volumes, from.Volumes...)
-			spec.ImagePullSecrets = append(spec.ImagePullSecrets, from.ImagePullSecrets...)
-		}
-	}
-	moved := group[1:]
-	if why := homes[0].staysAlone(); why != "" && len(moved) > 0 {
-		clashes = append(clashes, fmt.Errorf("%s: %s", homes[0].service.Name, why))
-	}
-	if err := errors.Join(clashes...); err != nil {
-		return "", err
-	}
+	host := homes[0]
+	host.hosts, host.unknown = true, nil // a patch leaves unknown fields in place
+	var group []*member                  // one step for each Deployment
 	var ports []string
 	for _, h := range homes {
-		if port := strconv.Itoa(int(h.oldPort)); !slices.Contains(ports, port) {
+		if port := fmt.Sprint(h.oldPort); !slices.Contains(ports, port) {
 			ports = append(ports, port)
 		}
+		if !slices.ContainsFunc(group, func(m *member) bool { return m.deployment.Name == h.deployment.Name }) {
+			group = append(group, h)
+		}
 	}
-	homes[0].unknown = nil // a patch leaves these fields in place
-	pod := c.mergeSettings(group)
-	pod.Annotations[portsAnnotation], added.TerminationGracePeriodSeconds = strings.Join(ports, ","), pod.Spec.TerminationGracePeriodSeconds
-	pod.Labels, pod.Spec = first.Spec.Template.Labels, *into
+	pod, had := c.merge(group), &host.pod.Spec
+	pod.Annotations[portsAnnotation] = strings.Join(ports, ",")
+	template = map[string]any{"metadata": map[string]any{"labels": map[string]string{injectLabel: "true"}, "annotations": pod.Annotations}}
+	closed := c.checkPolicies(ctx, group, pod)
+	if len(group) == 1 {
+		return template, nil, nil
+	}
+	for i, m := range group {
+		switch name, why := m.service.Name, cmp.Or(m.staysAlone(), m.misfit(group[:i])); {
+		case why != "":
+			err = errors.Join(err, fmt.Errorf("%s: %s", name, why))
+		case m.newPort != m.oldPort: // a step that ignored its new port would break pods that take calls
+			err = errors.Join(err, fmt.Errorf(`%s: its port %d is taken; "sidestep colocate" can move it`, name, m.oldPort))
+		case m.hosts:
+		case slices.ContainsFunc(slices.Concat(had.InitContainers, had.Containers), func(o corev1.Container) bool { return o.Name == name }):
+			err = errors.Join(err, fmt.Errorf("%s already has a container %s", host.deployment.Name, name))
+		case m.least != host.least || m.scaler != nil || host.scaler != nil:
+			c.Note("%s gets the replicas and any autoscaler of %s.", name, host.deployment.Name)
+		}
+	}
+	if closed && err == nil {
+		err = fmt.Errorf("the NetworkPolicies of %s must first admit the ports %s", host.deployment.Name, pod.Annotations[portsAnnotation])
+	}
 	c.mergeRollouts(group)
-	if err := c.checkOtherServices(ctx, homes, pod, false); err != nil {
+	s := &pod.Spec
+	template["spec"] = corev1.PodSpec{
+		Containers: s.Containers[len(had.Containers):], InitContainers: s.InitContainers[len(had.InitContainers):], Volumes: s.Volumes[len(had.Volumes):],
+		ImagePullSecrets: s.ImagePullSecrets, TerminationGracePeriodSeconds: s.TerminationGracePeriodSeconds,
+	}
+	return template, group[1:], cmp.Or(err, c.checkOtherServices(ctx, homes, pod, false))
+}
+
+// move returns a shell script that moves the containers of all workloads into the first workload's pods. The commands are ordered
+// so that every Service stays available.
+func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
+	template, moved, err := c.mergeIntoFirst(ctx, homes)
+	if err != nil {
 		return "", err
 	}
-	if c.checkPolicies(ctx, group, pod) && len(moved) > 0 {
-		return "", fmt.Errorf("the NetworkPolicies of %s must first admit the ports %s", first.Name, pod.Annotations[portsAnnotation])
-	}
-	template := map[string]any{"metadata": map[string]any{
-		"labels": map[string]string{injectLabel: "true"}, "annotations": pod.Annotations,
-	}}
-	if len(moved) > 0 {
-		template["spec"] = parts(&added)
-	}
+	first := homes[0].deployment
 	text, err := yaml.Marshal(map[string]any{"spec": map[string]any{"template": template}})
 	if err != nil {
 		return "", err
@@ -166,7 +157,7 @@ func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
 		for key, value := range homes[0].service.Spec.Selector {
 			selector[key] = value
 		}
-		patch, err := json.Marshal(map[string]any{"spec": map[string]any{"selector": selector}})
+		patch, err := json.Marshal(map[string]any{"spec": map[string]any{"selector": selector, "ports": h.servicePorts()}})
 		if err != nil {
 			return "", err
 		}
@@ -174,58 +165,10 @@ func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
 	}
 	b.WriteString("# 3. Their own pods are no longer needed, unless something else uses them.\n")
 	for _, m := range moved {
-		fmt.Fprintf(&b, "%s delete deployment %s\n", kubectl, m.deployment.Name)
+		if !m.stillNeeded {
+			fmt.Fprintf(&b, "%s delete deployment %s\n", kubectl, m.deployment.Name)
+		}
 	}
 	b.WriteString(")\n# Change your own manifests likewise: to apply them as they are undoes this.\n")
 	return b.String(), nil
-}
-
-// parts returns a pod spec's containers, plus any init containers, volumes, image pull secrets and grace period, for use in a patch.
-func parts(s *corev1.PodSpec) map[string]any {
-	out := map[string]any{"containers": s.Containers}
-	if len(s.InitContainers) > 0 {
-		out["initContainers"] = s.InitContainers
-	}
-	if len(s.Volumes) > 0 {
-		out["volumes"] = s.Volumes
-	}
-	if len(s.ImagePullSecrets) > 0 {
-		out["imagePullSecrets"] = s.ImagePullSecrets
-	}
-	if s.TerminationGracePeriodSeconds != nil {
-		out["terminationGracePeriodSeconds"] = s.TerminationGracePeriodSeconds
-	}
-	return out
-}
-
-// conflict returns an error if the containers of one pod spec cannot be merged into another.
-func conflict(name string, from, into *corev1.PodSpec) error {
-	var why []string
-	for _, c := range slices.Concat(from.InitContainers, from.Containers) {
-		for _, other := range slices.Concat(into.InitContainers, into.Containers) {
-			if c.Name == other.Name {
-				why = append(why, fmt.Sprintf("both have a container %s", c.Name))
-			}
-			for _, p := range c.Ports {
-				for _, o := range other.Ports {
-					if p.ContainerPort == o.ContainerPort {
-						why = append(why, fmt.Sprintf("%s and %s both listen on port %d", c.Name, other.Name, p.ContainerPort))
-					} else if p.Name != "" && p.Name == o.Name {
-						why = append(why, fmt.Sprintf("%s and %s both call a port %s", c.Name, other.Name, p.Name))
-					}
-				}
-			}
-		}
-	}
-	for _, v := range from.Volumes {
-		for _, o := range into.Volumes {
-			if v.Name == o.Name && !reflect.DeepEqual(v, o) {
-				why = append(why, fmt.Sprintf("they have two volumes %s", v.Name))
-			}
-		}
-	}
-	if len(why) == 0 {
-		return nil
-	}
-	return fmt.Errorf("the pods of %s do not fit: %s", name, strings.Join(why, ", "))
 }

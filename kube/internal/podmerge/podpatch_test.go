@@ -2,8 +2,10 @@ package podmerge
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,6 +54,8 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 	case r.URL.Path == "/apis/apps/v1/namespaces/shop/deployments":
 		json.NewEncoder(w).Encode(&s.deployments)
+	case r.URL.Path == "/api/v1/namespaces/shop/services":
+		json.NewEncoder(w).Encode(map[string]any{"items": slices.Collect(maps.Values(s.services))})
 	case isService && s.services[name] != nil:
 		json.NewEncoder(w).Encode(s.services[name])
 	default:
@@ -74,6 +78,13 @@ func (s *shop) together(t *testing.T, services ...string) (string, error) {
 func TestStepsMoveIntoThePodsOfTheFirst(t *testing.T) {
 	t.Parallel()
 	s := newShop("resize", "caption", "frame")
+	for i := range s.deployments.Items { // as from one chart
+		d := &s.deployments.Items[i]
+		pod := &d.Spec.Template.Spec
+		pod.Containers[0].Name, pod.Containers[0].Ports[0].Name, pod.Volumes[0].Name = "app", "http", "data"
+		pod.Containers = append(pod.Containers, corev1.Container{Name: "logs", VolumeMounts: []corev1.VolumeMount{{Name: "data"}}})
+		s.services[d.Name].Spec.Ports[0].TargetPort = intstr.FromString("http")
+	}
 	text, err := s.together(t, "shop/resize", "shop/caption", "shop/frame")
 	if err != nil {
 		t.Fatal(err)
@@ -97,18 +108,36 @@ func TestStepsMoveIntoThePodsOfTheFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	pod := d.Spec.Template
-	if len(pod.Spec.Containers) != 3 || len(pod.Spec.Volumes) != 3 || pod.Labels["app"] != "resize" || pod.Labels[injectLabel] != "true" ||
+	if len(pod.Spec.Containers) != 6 || namedPort(&pod.Spec, "http") != 9101 || len(pod.Spec.Volumes) != 3 || pod.Labels["app"] != "resize" || pod.Labels[injectLabel] != "true" ||
 		pod.Annotations[portsAnnotation] != "9101,9102,9103" {
 		t.Errorf("the pods are then %+v", pod)
 	}
+	for _, c := range pod.Spec.Containers {
+		if step, ok := strings.CutSuffix(c.Name, "logs"); ok && c.VolumeMounts[0].Name != step+"data" {
+			t.Errorf("%s mounts another step's volume %s", c.Name, c.VolumeMounts[0].Name)
+		}
+		if c.Name == "caption" && c.ReadinessProbe == nil {
+			t.Error("the pods are ready before caption listens")
+		}
+	}
 	for _, want := range []string{
 		"kubectl -n shop rollout status deployment/resize\n",
-		`kubectl -n shop patch service caption --type merge -p '{"spec":{"selector":{"app":"resize"}}}'` + "\n",
+		`kubectl -n shop patch service caption --type merge -p '{"spec":{"ports":[{"port":80,"targetPort":9102}],"selector":{"app":"resize"}}}'` + "\n",
 		"kubectl -n shop delete deployment frame\n",
 	} {
 		if !strings.Contains(after, want) {
 			t.Errorf("%q is not in\n%s", want, after)
 		}
+	}
+}
+
+func TestADeploymentStaysWhileAnotherServiceNeedsIt(t *testing.T) {
+	t.Parallel()
+	s := newShop("resize", "caption")
+	s.services["public"] = s.services["caption"].DeepCopy()
+	s.services["public"].Name = "public"
+	if text, err := s.together(t, "shop/resize", "shop/caption"); !strings.Contains(text, "Service public") || strings.Contains(text, "delete") {
+		t.Errorf("%v\n%s", err, text)
 	}
 }
 
@@ -125,14 +154,11 @@ func TestStepsThatAlreadyShareAPodGetASidecar(t *testing.T) {
 func TestItIsSaidWhyPodsDoNotFit(t *testing.T) {
 	t.Parallel()
 	for want, edit := range map[string]func(s *shop){
-		"caption and resize both listen on port 9101": func(s *shop) {
+		"caption: its port 9101 is taken": func(s *shop) {
 			s.deployments.Items[1].Spec.Template.Spec.Containers[0].Ports[0].ContainerPort = 9101
 		},
-		"both have a container resize": func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.Containers[0].Name = "resize" },
-		"two volumes resize-data": func(s *shop) {
-			s.deployments.Items[1].Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "resize-data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
-		},
-		"in runtimeClassName": func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.RuntimeClassName = new("gvisor") },
+		"resize already has a container caption": func(s *shop) { s.deployments.Items[0].Spec.Template.Spec.Containers[0].Name = "caption" },
+		"in runtimeClassName":                    func(s *shop) { s.deployments.Items[1].Spec.Template.Spec.RuntimeClassName = new("gvisor") },
 		"in securityContext": func(s *shop) {
 			s.deployments.Items[1].Spec.Template.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsNonRoot: new(true)}
 		},

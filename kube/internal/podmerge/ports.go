@@ -37,6 +37,7 @@ func (c colocation) assignPorts(group []*member) {
 		for _, p := range m.otherPorts() {
 			taken[p] = true
 		}
+		m.newPort = 0
 		m.portEnv = cmp.Or(c.PortEnv[m.service.Name], runtimePortEnv[cmp.Or(m.pod.Labels[runtimeLabel], m.service.Labels[runtimeLabel])])
 		if m.portEnv != "" || m.rewriteSettings(m.pod.Spec.Containers[0].DeepCopy()) {
 			sure = append(sure, m)

@@ -153,6 +153,7 @@ lint-code:
 	$(GO) build -tags nocluster -ldflags=-w -o /dev/null ./cmd/dispatcher
 	$(GO) build -tags lean -ldflags=-w -o /dev/null ./cmd/dispatcher
 	@hack/check-files
+	@hack/check-python
 	@hack/check-api
 
 # The clients of Google's and Azure's stores are in no default build, and take minutes to compile.

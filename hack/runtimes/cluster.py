@@ -5,25 +5,32 @@ import struct
 import subprocess
 import threading
 import zlib
+from collections.abc import Callable
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
 
 import yaml
 
+Object = dict[str, Any]
+Objects = list[tuple[str, Object]]  # each with the plural of its kind
+
 SYN_STREAM, SYN_REPLY, PING = 0x80030001, 0x80030002, 0x80030006
-DISPATCHER = {"metadata": {"name": "localhost", "namespace": "knative-eventing"}, "status": {"phase": "Running"},
-              "spec": {"containers": [{"name": "main", "env": [{"name": "SIDECAR_IMAGE", "value": "sidecar"}]}]}}
+DISPATCHER: Object = {"metadata": {"name": "localhost", "namespace": "knative-eventing"}, "status": {"phase": "Running"},
+                      "spec": {"containers": [{"name": "main", "env": [{"name": "SIDECAR_IMAGE", "value": "sidecar"}]}]}}
 
 
-def forward(read, write, port):
+def forward(read: Callable[[int], bytes], write: Callable[[bytes], object], port: int) -> None:
     """Forwards a port by SPDY. Streams come in pairs: errors, then data."""
-    lock, packer, links, streams = threading.Lock(), zlib.compressobj(), {}, 0
+    lock, packer, streams = threading.Lock(), zlib.compressobj(), 0
+    links: dict[int, socket.socket] = {}
 
-    def frame(kind, flags, body):
+    def frame(kind: int, flags: int, body: bytes) -> None:
         with lock:
             write(struct.pack(">II", kind, flags << 24 | len(body)) + body)
 
-    def back(stream):
+    def back(stream: int) -> None:
         with suppress(OSError, ValueError):  # the command has ended
             while data := links[stream].recv(16384):
                 frame(stream, 0, data)
@@ -44,13 +51,19 @@ def forward(read, write, port):
             links[kind].sendall(body)
 
 
+class Server(ThreadingHTTPServer):
+    objects: Objects
+    admin: int
+
+
 class API(BaseHTTPRequestHandler):
+    server: Server
     protocol_version = "HTTP/1.1"
 
-    def log_message(self, *_):
+    def log_message(self, format: str, *args: object) -> None:
         pass
 
-    def answer(self, sent):
+    def answer(self, sent: bytes) -> tuple[int, Object]:
         namespace, plural, name, *_ = self.path.partition("?")[0].partition("/namespaces/")[2].split("/") + ["", ""]
         objects = self.server.objects if namespace == "default" else [("pods", DISPATCHER)]
         found = [o for kind, o in objects if kind == plural and name in ("", o["metadata"]["name"])]
@@ -62,7 +75,7 @@ class API(BaseHTTPRequestHandler):
             return 200, {"items": found}
         return (200, found[0]) if found else (404, {"message": "not found"})
 
-    def do_GET(self):
+    def do_GET(self) -> None:
         sent = self.rfile.read(int(self.headers.get("content-length", 0)))
         if self.headers.get("upgrade", "").startswith("SPDY"):
             self.wfile.write(b"HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n"
@@ -71,14 +84,14 @@ class API(BaseHTTPRequestHandler):
             with suppress(ConnectionError):
                 forward(self.rfile.read, self.wfile.write, self.server.admin)
             return
-        status, body = self.answer(sent)
-        body = json.dumps(body)
+        status, answer = self.answer(sent)
+        body = json.dumps(answer)
         self.wfile.write(f"HTTP/1.1 {status} \r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
 
     do_POST = do_GET
 
 
-def knative_service(name, labels, env):
+def knative_service(name: str, labels: dict[str, str], env: dict[str, str]) -> Objects:
     """Returns the objects that Serving makes of a Knative Service."""
     meta = {"name": name, "namespace": "default", "uid": name, "labels": {"serving.knative.dev/route": name, **labels}}
     container = {"name": "user-container", "image": name, "env": [{"name": k, "value": v} for k, v in env.items()]}
@@ -87,9 +100,9 @@ def knative_service(name, labels, env):
             ("revisions", {"metadata": {**meta, "name": name + "-1"}, "spec": {"containers": [container]}})]
 
 
-def colocate(flow, objects, admin, folder):
+def colocate(flow: str, objects: Objects, admin: int, folder: Path) -> dict[str, tuple[int, dict[str, str]]]:
     """Returns the port and the environment of each step. admin is the admin port of a dispatcher that has the flow."""
-    with ThreadingHTTPServer(("127.0.0.1", 0), API) as server:
+    with Server(("127.0.0.1", 0), API) as server:
         server.objects, server.admin = objects, admin
         threading.Thread(target=server.serve_forever, daemon=True).start()
         (config := folder / "kubeconfig").write_text(json.dumps({

@@ -12,21 +12,29 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from email.message import Message
+from functools import partial
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import TypeVar
 from urllib.request import ProxyHandler, Request, build_opener
 
 import cluster
+
+T = TypeVar("T")
+Check = Callable[[], None]
+Arrival = tuple[Message, bytes]  # the header and body that reach the sink
 
 
 @dataclass
 class Runtime:
     command: str
-    labels: dict = field(default_factory=dict)
-    env: dict = field(default_factory=dict)  # in the spec, before colocate
+    labels: dict[str, str] = field(default_factory=dict)
+    env: dict[str, str] = field(default_factory=dict)  # in the spec, before colocate
     link: str = "file"
     hides_a_break: bool = False  # the handler gets half a body, and has to check the length
 
@@ -45,15 +53,18 @@ INGRESS, ADMIN, SIDECAR, SOURCE, SINK = range(7001, 7006)
 LARGE = os.urandom(50_000_000)
 EARLY = LARGE[:8_000_000]  # large enough to be read early
 JSON = json.dumps(["x" * 2_000_000]).encode()
-arrived, broken_off = {}, set()
+arrived: dict[str, Arrival] = {}
+broken_off: set[str] = set()
 urlopen = build_opener(ProxyHandler({})).open
 
 
 class SourceAndSink(BaseHTTPRequestHandler):
-    def log_message(self, *_):
+    server: ThreadingHTTPServer
+
+    def log_message(self, format: str, *args: object) -> None:
         pass
 
-    def do_POST(self):
+    def do_POST(self) -> None:
         body, event = self.rfile.read(int(self.headers["content-length"])), self.headers["ce-id"]
         if self.server.server_port == SINK:
             arrived[event] = self.headers, body
@@ -71,7 +82,7 @@ class SourceAndSink(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def until(what, get):
+def until(what: str, get: Callable[[], T | None]) -> T:
     for _ in range(1800):
         with suppress(OSError):
             if found := get():
@@ -80,23 +91,28 @@ def until(what, get):
     raise AssertionError("waited in vain for " + what)
 
 
-def expect(got, want):
+def expect(got: object, want: object) -> None:
     if got != want:
         raise AssertionError(f"got {got}, want {want}")
 
 
-def get(port, path):
-    return urlopen(f"http://127.0.0.1:{port}{path}", timeout=60).read().decode()
+def get(port: int, path: str) -> str:
+    return str(urlopen(f"http://127.0.0.1:{port}{path}", timeout=60).read(), "utf-8")
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextmanager
-def running(name, command, port, folder, env=None):
+def running(name: str, command: str, port: int, folder: Path, env: dict[str, str] | None = None) -> Iterator[Path]:
     """Runs a server, and yields its log."""
     with (log := Path(name + ".log")).open("w") as out:
         process = subprocess.Popen("exec " + command, shell=True, stdout=out, stderr=out, start_new_session=True,
                                    env={"PATH": os.environ["PATH"], "HOME": str(folder), **(env or {})})
     try:
-        until(f"{name} at port {port}", lambda: process.poll() is not None or not socket.create_connection(("127.0.0.1", port)).close())
+        until(f"{name} at port {port}", lambda: process.poll() is not None or listens(port))
         if process.poll() is not None:
             raise AssertionError(f"{name} ended: {log.read_text()}")
         yield log
@@ -107,7 +123,7 @@ def running(name, command, port, folder, env=None):
 
 
 @contextmanager
-def dispatcher(objects, folder):
+def dispatcher(objects: list[cluster.Object], folder: Path) -> Iterator[None]:
     (folder / "flows.yaml").write_text("\n---\n".join(map(json.dumps, objects)))
     with tempfile.TemporaryDirectory() as data, running(
             "dispatcher", f"dispatcher standalone -f ~/flows.yaml --slip-key ~/slip.pem --data '{data}' "
@@ -116,13 +132,13 @@ def dispatcher(objects, folder):
         yield
 
 
-def sequence(name, steps):
+def sequence(name: str, steps: list[cluster.Object]) -> cluster.Object:
     return {"apiVersion": "flows.knative.dev/v1", "kind": "Sequence", "metadata": {"name": name}, "spec": {"steps": steps}}
 
 
-def flows(runtime, port, in_pod):
+def flows(runtime: Runtime, port: int, in_pod: bool) -> list[cluster.Object]:
     """Returns the flows "value" and "reference", each with a Service of that name. The flows "once-FORMAT" call a step that is not repeatable."""
-    def service(name, port, labels=None, **annotations):
+    def service(name: str, port: int, labels: dict[str, str] | None = None, **annotations: str) -> cluster.Object:
         host = "localhost" if name == "reference" else "127.0.0.1"  # Services that share an address join no chain
         annotations["address"] = f"http://{host}:{port}"
         return {"apiVersion": "v1", "kind": "Service", "metadata": {
@@ -144,33 +160,38 @@ def flows(runtime, port, in_pod):
     return objects
 
 
-def send(flow, data, media="application/pdf", kind="file"):
+def dead_letter(event: str) -> str:
+    letters = get(ADMIN, "/api/v1/dead-letters")
+    return letters if event in letters else ""
+
+
+def send(flow: str, data: bytes, media: str = "application/pdf", kind: str = "file") -> Arrival | str:
     """Returns the header and body that reach the sink, or the event's dead letter as text."""
     event = os.urandom(8).hex()
     urlopen(Request(f"http://127.0.0.1:{INGRESS}/default/{flow}-kn-sequence-0", data, {
         "ce-specversion": "1.0", "ce-id": event, "ce-source": "/suite", "ce-type": kind, "content-type": media}), timeout=180)
-    return until("the event", lambda: arrived.pop(event, None) or event in (dead := get(ADMIN, "/api/v1/dead-letters")) and dead)
+    return until("the event", lambda: arrived.pop(event, None) or dead_letter(event))
 
 
-def passes(flow, data, media="application/pdf", kind="file"):
-    if isinstance(got := send(flow, data, media, kind), str):
-        raise AssertionError("a dead letter: " + got)
+def passes(flow: str, data: bytes, media: str = "application/pdf", kind: str = "file") -> None:
+    got = send(flow, data, media, kind)
+    assert not isinstance(got, str), "a dead letter: " + got
     header, body = got
     expect((header["ce-sha256"], header["content-type"], header["ce-dataref"], body == data), (sha256(data).hexdigest(), media, None, True))
 
 
-def handled(log):
+def handled(log: Path) -> list[str]:
     return re.findall(r"got \d+ bytes|half a body", log.read_text())
 
 
-def source_breaks_off(runtime, log):
+def source_breaks_off(runtime: Runtime, log: Path) -> None:
     before = len(handled(log))
     passes("value", EARLY, kind="breaks")
     # A function is not called until the body is whole. Another step may have to notice the break itself.
     expect([line for line in handled(log)[before:] if runtime.labels or line != "half a body"], [f"got {len(EARLY)} bytes"])
 
 
-def caller_dies(runtime, log, port):
+def caller_dies(runtime: Runtime, log: Path, port: int) -> None:
     before = len(handled(log))
     with socket.create_connection(("127.0.0.1", port), timeout=120) as call:
         call.sendall(b"POST / HTTP/1.1\r\nHost: step\r\nContent-Length: 2000\r\nContent-Type: application/pdf\r\n"
@@ -182,19 +203,19 @@ def caller_dies(runtime, log, port):
     expect(handled(log)[before:], ["half a body"] * runtime.hides_a_break + ["got 4 bytes"])
 
 
-def structured_answer():
+def structured_answer() -> None:
     letter = send("value", EARLY, kind="structured")
     expect([hint for hint in ("send.binary", "claim-check.maxStructuredBytes") if hint not in letter], [])
 
 
-def not_repeatable():
+def not_repeatable() -> None:
     expect("delivery.format" in send("once-binary", JSON, "application/json"), True)
     passes("once-json", JSON, "application/json")
 
 
-def through_the_sidecar(check):
+def through_the_sidecar(check: Check) -> None:
     """A dispatcher falls back to direct calls, so a check that passes does not show that the sidecar took part."""
-    def completed():
+    def completed() -> list[str]:
         return re.findall(r"(?m)^sidestep_sidecar_chains_total\{.*completed.*", get(SIDECAR, "/.sidestep/metrics"))
 
     before = completed()
@@ -203,14 +224,14 @@ def through_the_sidecar(check):
         raise AssertionError("the sidecar completed no chain")
 
 
-def checks(name, runtime, port, log, in_pod):
+def checks(name: str, runtime: Runtime, port: int, log: Path, in_pod: bool) -> Iterator[tuple[str, Check]]:
     for title, check in {
         "a small event": lambda: passes("value", LARGE[:100]),
         "50 MB by value": lambda: passes("value", LARGE),
         "50 MB by reference, passed on": lambda: passes("reference", LARGE),
         "JSON by reference, passed on": lambda: passes("reference", JSON, "application/json"),
     }.items():
-        yield title, (lambda: through_the_sidecar(check)) if in_pod else check
+        yield title, partial(through_the_sidecar, check) if in_pod else check
     yield "the step before breaks off", lambda: source_breaks_off(runtime, log)
     if not in_pod:
         yield "the caller dies", lambda: caller_dies(runtime, log, port)
@@ -220,14 +241,14 @@ def checks(name, runtime, port, log, in_pod):
         yield "a large structured answer names the setting", structured_answer
 
 
-def page_quotes_the_samples():
+def page_quotes_the_samples() -> None:
     page = Path(__file__).parents[2] / "docs/runtimes.md"
     quotes = re.findall(r"(?s)\]\((\.\./hack/runtimes/steps/[^)]+)\)[^\n]*\n\n```\w+\n(.*?)```", page.read_text())
     expect(len(quotes), len(RUNTIMES))
     expect([line for file, quote in quotes for line in quote.splitlines() if line.strip() not in (page.parent / file).read_text()], [])
 
 
-def report(title, check):
+def report(title: str, check: Check) -> bool:
     try:
         check()
     except AssertionError as failure:
@@ -237,7 +258,7 @@ def report(title, check):
     return True
 
 
-def main(names, folder):
+def main(names: list[str], folder: Path) -> bool:
     if unknown := set(names) - set(RUNTIMES):
         sys.exit(f"unknown runtime {', '.join(unknown)}: want {', '.join(RUNTIMES)}")
     for port in SOURCE, SINK:

@@ -1,4 +1,5 @@
 # A Knative Function. Unless its Service has a function's label, annotate the Service with sidestep.dev/read-early: "false".
+from asyncio import to_thread
 from hashlib import sha256
 from urllib.request import urlopen
 
@@ -14,7 +15,7 @@ async def handle(scope, receive, send):
         print("half a body", flush=True)
         raise ConnectionError("the body broke off")
     if b"sidestep-claim" in headers:
-        data = urlopen(event.get_extension("dataref")).read()
+        data = await to_thread(lambda: urlopen(event.get_extension("dataref")).read())
     print("got", len(data), "bytes", flush=True)
     answer = CloudEvent({**event.get_attributes(), "sha256": sha256(data).hexdigest()}, event.get_data())
     if event.get_type() == "structured":

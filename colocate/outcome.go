@@ -138,10 +138,11 @@ func (a *attempt) result(got *egress.Result) (flow.PodResult, bool) {
 	if o.Kind != wire.Busy && o.Reason != wire.NotMine {
 		res.Order = a.order()
 	}
+	hangUp := a.reportCalls(got)
 	switch {
 	case a.tryAnotherPod():
-		// The step is down in this pod. Report Failed and not Saturated, because waiting for the pod would not help.
-		a.done(balance.Failed, got)
+		// The step is down in this pod. Do not report Saturated, because waiting for the pod would not help.
+		a.done(hangUp, got)
 		if o.Kind == wire.Busy || o.Step == 0 {
 			return flow.PodResult{}, false
 		}
@@ -168,7 +169,7 @@ func (a *attempt) result(got *egress.Result) (flow.PodResult, bool) {
 		a.done(balance.Saturated, got)
 		return flow.PodResult{}, false
 	case o.Reason == wire.Unreachable:
-		a.done(balance.Failed, got)
+		a.done(hangUp, got)
 	default:
 		a.done(balance.Succeeded, got)
 	}

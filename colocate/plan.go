@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
@@ -37,6 +38,7 @@ type call struct {
 	service string
 	wire    wire.Step // Port is unset, because it depends on the pod
 	key     wire.KeyStep
+	origin  egress.Origin
 }
 
 // run is a list of steps that can go into one request to a sidecar, together with the pods that host them all. For a Sequence, the list is
@@ -177,7 +179,7 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	if s.Subscriber.NoKey {
 		key.Identity = ""
 	}
-	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
+	return call{s.Subscription, service, w, key, s.Subscriber.Origin()}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
 // slip builds the routing slip, which tells pod d's sidecar which steps to call. The slip contains the steps' bearer tokens. Caching it is

@@ -93,6 +93,8 @@ type attempt struct {
 	n         int // number of steps in the slip
 	maxSteps  int // maximum number of steps that may run
 
+	ends [wire.MaxSteps]func(string, egress.Health) // by step; see judge.BeginChain
+
 	request egress.Request
 	extra   [3]event.Attribute
 	limits  []byte
@@ -135,6 +137,8 @@ func (a *attempt) choose() bool {
 		if len(r.calls) < a.minSteps {
 			break
 		}
+		a.take(r)
+		a.excludeBlamed()
 		for range maxTries {
 			c, ok := a.pick(r.set, size)
 			if !ok {
@@ -152,7 +156,6 @@ func (a *attempt) choose() bool {
 					a.pods.askAgain(d, handshake)
 				default:
 					a.pod, a.handshake, a.choice, a.vacated, a.given = d, handshake, c, d.vacated.Load(), nil
-					a.take(r)
 					return true
 				}
 			}
@@ -212,6 +215,8 @@ func (a *attempt) exchange(ctx context.Context) (flow.PodResult, bool) {
 		}
 		return flow.PodResult{}, true // call the steps directly, since any other pod would fail the same way
 	}
+	a.beginCalls()
+	defer a.endCalls()
 	got := a.send(ctx)
 	if got.Status == 0 {
 		return a.unanswered(ctx, &got)

@@ -134,6 +134,9 @@ func mayBeThePod(status int) bool {
 	return false
 }
 
+// HealthOf returns what the result of sending an event says about the pod that got the event.
+func HealthOf(res Result) Health { return (&Request{Event: new(event.Event)}).healthOf(&res) }
+
 func (r *Request) healthOf(res *Result) Health {
 	switch o := r.outcomeOf(res); {
 	case mayBeThePod(res.Status) && r.Event != nil && r.Quiet <= 0: // for a Call, a 404 is an ordinary answer

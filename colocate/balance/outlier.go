@@ -94,6 +94,13 @@ func (s *Set) account(m *member, now time.Duration, ok bool) {
 	}
 }
 
+// Account records the result of a call for which another set has picked the replica.
+func (s *Set) Account(replica string, r Result) {
+	if m := s.state.Load().all.find(replica); m != nil && (r == Succeeded || r == Failed) {
+		s.account(m, s.b.now(), r == Succeeded)
+	}
+}
+
 // eject ejects m, unless that would exceed Outlier.MaxShare.
 func (s *Set) eject(m *member, now time.Duration) {
 	s.sweep.mu.Lock()

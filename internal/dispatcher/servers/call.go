@@ -65,8 +65,10 @@ func (c *call) End(h egress.Health) (outlier bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m.calls--
-	if result := g.learn(c, h); m != &g.url {
+	if result := g.learn(c, h); choice != (balance.Choice{}) {
 		choice.Done(balance.Outcome{Result: result})
+	} else {
+		g.set.Account(m.ID, result)
 	}
 	*c = call{}
 	calls.Put(c)

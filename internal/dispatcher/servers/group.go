@@ -143,7 +143,7 @@ func (g *Group) take(id, key string, limit int) *call {
 	g.picking.limit, g.picking.anyway = limit, false
 	g.picking.avoid = g.toAvoid(g.failed.find(id))
 	choice, ok := g.set.PickAmong(key, g.allowed, false)
-	if !ok && !slices.ContainsFunc(g.listed, func(m *member) bool { return g.leftOut(m) == "" }) {
+	if !ok && !g.hasGoodPod() {
 		g.picking.anyway = true
 		choice, ok = g.set.PickAmong(key, g.allowed, true)
 	}
@@ -158,7 +158,15 @@ func (g *Group) take(id, key string, limit int) *call {
 
 func (g *Group) allows(id string) bool {
 	m, p := g.byID[id], &g.picking
-	return g.hasRoom(m) && m.reachable() && (p.anyway || !m.resting && !slices.Contains(p.avoid, m) && !g.givesWay(m))
+	return g.hasRoom(m) && m.reachable() && (p.anyway || !g.avoids(m))
+}
+
+func (g *Group) avoids(m *member) bool {
+	return m.resting || slices.Contains(g.picking.avoid, m) || g.givesWay(m)
+}
+
+func (g *Group) hasGoodPod() bool {
+	return slices.ContainsFunc(g.listed, func(m *member) bool { return g.leftOut(m) == "" })
 }
 
 func (g *Group) hasRoom(m *member) bool {

@@ -205,6 +205,9 @@ func (c colocation) standIn(ctx context.Context, group []*member, pod *corev1.Po
 		if n := m.limits.ContainerConcurrency; n > 0 {
 			sidecar.Args = append(sidecar.Args, fmt.Sprintf("--concurrency=%d=%d", m.newPort, n))
 		}
+		if i > 0 && m.service.Labels[runtimeLabel] == "" && m.service.Annotations["sidestep.dev/read-early"] == "" {
+			c.Note(`Steps now get large data while it is written. If a step takes half a body for the whole, annotate it with sidestep.dev/read-early: "false".`)
+		}
 		if m.least > 0 {
 			c.Note("%s keeps idle pods of its own, as its min-scale is %d.", m.service.Name, m.least)
 		}

@@ -108,6 +108,6 @@ func TestColocate_KeepsAStepsMeaningOrSaysSo(t *testing.T) {
 	objects = twoSteps(true, stepYAML{annotations: autoscaling + "target: '5'", pod: "containerConcurrency: 1, idleTimeoutSeconds: 5"},
 		stepYAML{annotations: autoscaling + "metric: rps", pod: "containerConcurrency: 2, idleTimeoutSeconds: 9, novel: 1"})
 	objects["services/one"] = "{metadata: {labels: {" + colocatedLabel + ": one}}, status: {conditions: [{type: ConfigurationsReady, status: 'False', message: port in use}]}}"
-	colocated(t, objects, 0, "a b", "containerConcurrency:3", "--concurrency=8080=1,--concurrency=9102=2", "target:5", "!rps", "those of b in the annotations",
+	colocated(t, objects, 0, "a b", "containerConcurrency:3", "--concurrency=8080=1,--concurrency=9102=2", "target:5", "!rps", "read-early", "those of b in the annotations",
 		"idleTimeoutSeconds:9", "a gets another step's longer idleTimeoutSeconds", "by hand: spec.novel.", "one has not started: port in use", "stands-in-for.sidestep.dev/b:one")
 }

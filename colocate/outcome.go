@@ -174,7 +174,8 @@ func (a *attempt) result(got *egress.Result) (flow.PodResult, bool) {
 		a.done(balance.Succeeded, got)
 	}
 	if o.Step == 0 && !o.Reason.Attempted() {
-		return flow.PodResult{}, false // the event is too large for this pod, so try another
+		// Another pod may have room for the event. But if the answer was too large, every further try could repeat the step's work.
+		return flow.PodResult{}, o.Seen.Took > 0
 	}
 	res.Outcome, res.Reason, res.Took = flow.PodSpilled, spillReasons[o.Reason], a.took()
 	if o.Reason.Attempted() {

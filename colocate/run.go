@@ -268,6 +268,9 @@ func (a *attempt) prepare(ctx context.Context) error {
 	}
 	limits := wire.Limits{Room: a.run.Room, SpillAfter: a.spillAfter(), Budget: max(0, a.run.Budget), Traced: a.run.Traced, Carry: a.run.Carry}
 	limits.Stepwise = slices.ContainsFunc(a.steps.calls[1:a.n], func(c call) bool { return c.step.Subscriber.Early == egress.EarlyNever })
+	if client, ok := a.pods.sender.(*egress.Client); ok {
+		limits.Structured = client.MaxReplyBytes
+	}
 	if a.maxSteps = min(a.maxSteps, a.n); a.maxSteps < a.n {
 		limits.Steps = a.maxSteps
 	}

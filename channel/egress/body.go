@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -97,14 +98,26 @@ func readHead(body io.Reader, length int64, inline int) (head []byte, more bool,
 func (c *Client) takeStructured(
 	ctx context.Context, r *Request, times clock, header []event.Attribute, head []byte, body io.Reader,
 ) (replyBody, error) {
-	rest, err := io.ReadAll(io.LimitReader(body, int64(c.MaxReplyBytes)+1-int64(len(head))))
-	if err != nil {
-		return replyBody{}, err
+	limit := max(c.MaxReplyBytes, r.MaxStructured)
+	fits := max(c.MaxReplyBytes, min(limit, c.OversizedReplyBytes))
+	doc, _, err := readHead(io.MultiReader(bytes.NewReader(head), body), -1, c.MaxReplyBytes)
+	if err == nil && len(doc) > c.MaxReplyBytes && len(doc) <= fits {
+		select {
+		case c.oversized <- struct{}{}:
+			defer func() { <-c.oversized }()
+			doc, _, err = readHead(io.MultiReader(bytes.NewReader(doc), body), -1, fits)
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
 	}
-	doc := append(head, rest...)
-	if len(doc) > c.MaxReplyBytes {
+	switch {
+	case err != nil:
+		return replyBody{}, err
+	case len(doc) > limit:
 		return replyBody{tooBig: fmt.Sprintf("larger than %d bytes, the most in structured mode: answer in binary mode "+
-			"(send.binary in a Python function) or, for a step without a sidecar, raise claim-check.maxStructuredBytes", c.MaxReplyBytes)}, nil
+			"(send.binary in a Python function) or raise claim-check.maxStructuredBytes", limit)}, nil
+	case len(doc) > fits:
+		return replyBody{}, fmt.Errorf("%w: no memory for over %d bytes in structured mode: answer in binary mode", event.ErrPayloadUnavailable, fits)
 	}
 	reply, err := event.FromFields(header, doc)
 	if err != nil || len(reply.Data) <= c.Payloads.Threshold() || r.ReplyMemory != nil && r.ReplyMemory.Take(int64(len(doc))) {

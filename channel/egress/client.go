@@ -53,6 +53,8 @@ type Request struct {
 	Relay Relay
 	// MaxRefusal, if positive, asks for an error response to be returned in Result.Refusal, with up to this many bytes of its body.
 	MaxRefusal int
+	// MaxStructured raises Config.MaxReplyBytes for a reply in structured mode; see Config.OversizedReplyBytes.
+	MaxStructured int
 
 	// Fields lists the lower-case names of the response headers to return in Result.Fields.
 	Fields []string
@@ -167,6 +169,9 @@ type Config struct {
 	// MaxReplyBytes limits response bodies that must be held in memory. With Payloads set, that applies only to structured mode.
 	// The default is 8 MiB.
 	MaxReplyBytes int
+	// OversizedReplyBytes is the memory for a reply that only Request.MaxStructured allows. Such replies are read one at a time. A reply
+	// that does not fit fails with event.ErrPayloadUnavailable.
+	OversizedReplyBytes int
 	// MaxConnsPerHost caps the attempts in flight to one host and port. The actual limit starts lower and rises only while the
 	// server keeps up; further attempts wait. The default is 1024.
 	MaxConnsPerHost int
@@ -226,8 +231,9 @@ func (c Config) withDefaults() Config {
 // net/http for https, proxies, and events whose data is not in memory. Responses are interpreted the same way in both cases.
 type Client struct {
 	Config
-	aborts  aborts
-	buffers buffers
+	aborts    aborts
+	buffers   buffers
+	oversized chan struct{} // full while a reply uses OversizedReplyBytes
 
 	mu         sync.RWMutex
 	endpoints  map[Target]*endpoint
@@ -263,6 +269,7 @@ func New(c Config) *Client {
 		endpoints:  make(map[Target]*endpoint),
 		pools:      make(map[string]*pool),
 		transports: make(map[string]*standard),
+		oversized:  make(chan struct{}, 1),
 		stop:       make(chan struct{}),
 	}
 	cl.stopped.Add(1)

@@ -268,10 +268,10 @@ func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.R
 func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egress.Request {
 	call := c.next(&l.from)
 	r := &egress.Request{Target: &call.target, Event: e, Namespace: call.Namespace, PreferReply: true, Extra: extra, ReplyOwner: c.owner}
-	r.IdempotencyKey = c.keys.Step(c.index(&l.from)).Key(l.from.scope)
+	r.IdempotencyKey, r.MaxStructured = c.keys.Step(c.index(&l.from)).Key(l.from.scope), c.limits.Structured
 	switch {
 	case c.unwanted(&l.from):
-		r.ReplyOwner = unwanted
+		r.ReplyOwner, r.MaxStructured = unwanted, 0
 	case !c.wantsFiles():
 		r.ReplyMemory, r.Relay = l.Replies, l
 	}

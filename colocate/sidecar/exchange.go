@@ -24,7 +24,7 @@ import (
 // overhead is roughly the memory that a request needs besides its data.
 const overhead = 4 << 10
 
-// maxStructured limits the size of a structured-mode event, which has to be parsed in memory. egress has the same limit.
+// maxStructured limits a structured-mode request, which is parsed in memory. For a larger event the dispatcher calls the step itself.
 const maxStructured = 8 << 20
 
 // refusal says why a request was refused, and with which status.

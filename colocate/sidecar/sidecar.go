@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -83,11 +84,12 @@ func New(c Config) (*Sidecar, error) {
 		return nil, err
 	}
 	s.client = egress.New(egress.Config{
-		Payloads:        s.spool,
-		MaxConnsPerHost: s.MaxInFlight,
-		Proxy:           func(*http.Request) (*url.URL, error) { return nil, nil },
-		Dial:            s.dialStep,
-		TLS:             stepTLS,
+		Payloads:            s.spool,
+		OversizedReplyBytes: int(min(s.Memory, math.MaxInt)),
+		MaxConnsPerHost:     s.MaxInFlight,
+		Proxy:               func(*http.Request) (*url.URL, error) { return nil, nil },
+		Dial:                s.dialStep,
+		TLS:                 stepTLS,
 	})
 	s.verifier = wire.NewVerifier(s.Pod, s.Namespace, s.prepare)
 	return s, nil

@@ -17,6 +17,8 @@ type Limits struct {
 	Steps int
 	// Room is the maximum event.RecordSize of an event between two steps; 0 means no limit. A larger event stops the chain.
 	Room int
+	// Structured is the dispatcher's limit for an answer in structured mode, in bytes. Older sidecars ignore it, and take 8 MiB.
+	Structured int
 	// SpillAfter is how long the sidecar waits for a busy step before it returns the event to the dispatcher, with microsecond precision.
 	// NoLimit means the sidecar's own maximum. For the first step, see Wait.
 	SpillAfter time.Duration
@@ -53,6 +55,9 @@ func (l *Limits) Append(dst []byte) []byte {
 	}
 	if l.Room > 0 {
 		dst = strconv.AppendInt(append(dst, ";room="...), int64(l.Room), 10)
+	}
+	if l.Structured > 0 {
+		dst = strconv.AppendInt(append(dst, ";structured="...), int64(l.Structured), 10)
 	}
 	if l.SpillAfter >= 0 {
 		dst = appendMicros(append(dst, ";spill-after="...), l.SpillAfter)
@@ -97,6 +102,8 @@ func ParseLimits(value string) (Limits, error) {
 			l.Steps, ok = number(v, MaxSteps)
 		case "room":
 			l.Room, ok = number(v, math.MaxInt)
+		case "structured":
+			l.Structured, ok = number(v, math.MaxInt)
 		case "spill-after":
 			l.SpillAfter, ok = micros(v)
 		case "budget":

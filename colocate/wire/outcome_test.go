@@ -180,7 +180,7 @@ func TestTheHotPathDoesNotAllocate(t *testing.T) {
 	}
 	o, buf := outcomes[1].Outcome, make([]byte, 0, 512)
 	got := Outcome{Ran: make([]Timing, 0, 8)}
-	l := Limits{1, 2, 3, time.Second, time.Second, time.Second, true, true, ""}
+	l := Limits{1, 2, 3, 4, time.Second, time.Second, time.Second, true, true, ""}
 	if n := testing.AllocsPerRun(100, func() {
 		buf = o.Append(buf[:0])
 		if err := ParseOutcome(outcomes[1].text, &got); err != nil {

@@ -362,11 +362,15 @@ type lease struct {
 	revision uint64
 	until    time.Time // expiry by the local clock, counted from before the request was sent
 	other    overdue
+	local    *localLeases // if set, the lease is kept there and not in the catalog
 }
 
 // acquire takes or renews the lease. It returns errConflict if another process holds the lease. In that case l.held() is false
 // until a later acquire succeeds.
 func (l *lease) acquire(ctx context.Context) error {
+	if l.local != nil {
+		return l.local.acquire(l)
+	}
 	began := time.Now()
 	r, err := l.c.put(ctx, l.subject, l.holder, l.revision, jetstream.WithMsgTTL(l.ttl))
 	if errors.Is(err, errConflict) {
@@ -389,6 +393,10 @@ func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.unti
 // release gives up the lease, or stops waiting for it. We may take over another process's lease after watching it go unrenewed for a full
 // TTL. If we were still watching, release saves that timer, so that our next attempt can continue it.
 func (l *lease) release(ctx context.Context) {
+	if l.local != nil {
+		l.local.release(l)
+		return
+	}
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)
 		return

@@ -48,7 +48,7 @@ func TestALeaseIsNotTakenOverBeforeItsTime(t *testing.T) {
 // Receive blocks when the lease is about to expire. A last-minute renewal must wake it.
 func TestALateRenewalDoesNotLeaveReceiveWaiting(t *testing.T) {
 	t.Parallel()
-	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
+	b := connectTo(t, Config{URL: "nats://" + brokertest.Start(t).Address})
 	log := makeLog(t, b, true, "g")
 	publish(t, b, log, "1", "2")
 	sub := subscribe(t, b, log, "g", backend.Options{})
@@ -196,7 +196,7 @@ func TestWhatAPausedHolderHasAskedForDoesNotOutliveItsLease(t *testing.T) {
 
 func TestARecordThatWentBackDoesNotCountAsHeldUntilItIsHereAgain(t *testing.T) {
 	t.Parallel()
-	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
+	b := connectTo(t, Config{URL: "nats://" + brokertest.Start(t).Address})
 	log := makeLog(t, b, true, "g")
 	publish(t, b, log, "1")
 	sub := subscribe(t, b, log, "g", backend.Options{})

@@ -66,7 +66,7 @@ const recoverPull = time.Second
 func newOrder(m *member, group string) *order {
 	o := &order{
 		m:      m,
-		lease:  m.b.newLease(m.consumer, m.b.config.AckWait+leaseSlack),
+		lease:  m.b.newLeaderLease(m.consumer),
 		wakeup: make(chan struct{}, 1),
 		done:   make(chan struct{}),
 		share:  m.b.spreads.join(m.b, m.entry.Name, group),

@@ -64,6 +64,7 @@ type Server struct {
 	fresh  sync.Once // clears the previous process's leases when the first client connects
 	late   *lateLogs
 	acks   *ackFiles
+	leases localLeases
 
 	// creating is read-locked while a side log is being created, from the check of its main log until its catalog entry is written.
 	// DeleteIf takes the write lock to wait for those side logs, so that it can block writes to them too.

@@ -67,7 +67,7 @@ type share struct {
 // a share of the log's partitions.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
-	if !ok {
+	if !ok || b.config.Server != nil { // an embedded server has no other process to share with
 		return share{}
 	}
 	h := share{of: s, key: main + "\x00" + group, partition: partition, self: string(b.holder)}

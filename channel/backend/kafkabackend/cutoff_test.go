@@ -91,25 +91,27 @@ func TestABrokerThatHasLeftIsNeededOnlyForTheLastCopyOfOffsets(t *testing.T) {
 	}
 }
 
-func TestAProcessThatCannotReachALogsBrokerGivesTheLogUp(t *testing.T) {
-	t.Parallel()
+// proxiedMember is a subscription whose process reaches one of two brokers through a proxy.
+type proxiedMember struct {
+	*member
+	proxy *brokertest.Proxy
+}
+
+// startProxiedPair returns the leader and the follower of the group "g". Only the log's topic can be on the broker behind the proxies.
+func startProxiedPair(t *testing.T, logIsFar bool) (first *Backend, log string, cut, well proxiedMember) {
 	skipIfShort(t)
 	fakes := startFake(t, 2)
 	addresses := fakes.ListenAddrs()
 	c := Config{Brokers: addresses, Prefix: newPrefix(), RequestTimeout: 2 * time.Second}
-	first := connectTo(t, c)
-	log := makeLog(t, first, true, "g")
+	first = connectTo(t, c)
+	log = makeLog(t, first, true, "g")
 	_, group, err := first.findGroup(ctxOf(t), log, "g")
 	must(t, err)
 	near := fakes.CoordinatorFor(first.groupOf(group))
-	must(t, fakes.MoveTopicPartition(topicNamed(t, first, log), 0, 1-near))
+	must(t, fakes.MoveTopicPartition(topicNamed(t, first, log), 0, map[bool]int32{false: near, true: 1 - near}[logIsFar]))
 	must(t, fakes.MoveTopicPartition(first.catalog.reader.Partition.Topic, 0, near))
 	must(t, fakes.MoveTopicPartition(first.peers.reader.Partition.Topic, 0, near))
-	type process struct {
-		*member
-		proxy *brokertest.Proxy
-	}
-	start := func() process {
+	start := func() proxiedMember {
 		proxy := brokertest.StartProxy(t, addresses[1-near])
 		c.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if address == addresses[1-near] {
@@ -117,23 +119,31 @@ func TestAProcessThatCannotReachALogsBrokerGivesTheLogUp(t *testing.T) {
 			}
 			return to(address)(ctx, network, "")
 		}
-		return process{subscribe(t, connectTo(t, c), log, "g", backend.Options{}).(*member), proxy}
+		return proxiedMember{subscribe(t, connectTo(t, c), log, "g", backend.Options{}).(*member), proxy}
 	}
-	cut, well := start(), start()
+	cut, well = start(), start()
 	ps := well.group.b.peers
-	inGroup := func(n int) func() bool {
-		return func() bool {
-			ps.mu.Lock()
-			defer ps.mu.Unlock()
-			return len(ps.membership.members[group.ID]) == n
-		}
-	}
-	await.For(t, "both processes", inGroup(2))
+	await.For(t, "both processes", well.inGroup(2))
 	ps.mu.Lock()
 	if ps.membership.leader(group.ID) == ps.membership.me {
 		cut, well = well, cut
 	}
 	ps.mu.Unlock()
+	return first, log, cut, well
+}
+
+func (m proxiedMember) inGroup(processes int) func() bool {
+	return func() bool {
+		ps := m.group.b.peers
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		return len(ps.membership.members[m.group.entry.ID]) == processes
+	}
+}
+
+func TestAProcessThatCannotReachALogsBrokerGivesTheLogUp(t *testing.T) {
+	t.Parallel()
+	first, log, cut, well := startProxiedPair(t, true)
 	publish(t, first, log, "before")
 	d := receive(t, cut)
 
@@ -151,7 +161,24 @@ func TestAProcessThatCannotReachALogsBrokerGivesTheLogUp(t *testing.T) {
 	if d := receive(t, well); string(d.Data) != "after" {
 		t.Errorf("the other process got %q", d.Data)
 	}
-	await.For(t, "the process to stay outside", inGroup(1))
+	await.For(t, "the process to stay outside", well.inGroup(1))
 	cut.proxy.Mend()
-	await.For(t, "the process to return", inGroup(2))
+	await.For(t, "the process to return", well.inGroup(2))
+}
+
+// The work on a record may wait for any broker, to store a retry for example. The subscription then never closes.
+func TestAProcessThatCannotReachAnotherBrokerGivesUpItsUnfinishedRecords(t *testing.T) {
+	t.Parallel()
+	first, log, cut, well := startProxiedPair(t, false)
+	publish(t, first, log, "unfinished")
+	receive(t, cut)
+	cut.proxy.Cut()
+	d := receive(t, well)
+	if string(d.Data) != "unfinished" {
+		t.Errorf("the other process got %q", d.Data)
+	}
+
+	subscribe(t, cut.group.b, log, "g", backend.Options{})
+	well.proxy.Cut()
+	await.For(t, "the process to return, because the other process is no better off", well.inGroup(2))
 }

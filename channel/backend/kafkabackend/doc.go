@@ -38,7 +38,7 @@
 //	remover.run           removes records that all groups have acked
 //	peers.heartbeat       tells the other processes that this one is alive
 //	Backend.refresh       looks for partitions that were added
-//	Backend.watchReach    gives up the groups whose broker does not answer this process
+//	Backend.watchReach    leaves groups to other processes while a broker does not answer this process
 //	retentionChecker.run  checks that topics keep unacked records
 //	Batcher.loop          sends queued commits, catalog changes and messages to other processes
 //	localGroup.retire, assigner.load, cursor.findLeader   short-lived; run when a group or partition changes leaders

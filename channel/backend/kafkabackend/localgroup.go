@@ -26,7 +26,7 @@ type localGroup struct {
 	members  []*member
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
-	cutOff   bool         // a broker that the group needs does not answer this process; see cutoff.go
+	cutOff   bool         // this process leaves the group to others, because a broker does not answer; see cutoff.go
 	exited   chan error   // notified once our message about leaving the group is stored
 	leaving  []chan error // notified when the acks from our time as leader are all committed
 
@@ -110,10 +110,10 @@ func (g *localGroup) wanted() bool {
 	switch {
 	case g.err != nil, g.cutOff && g.role.status == out:
 		return false
+	case g.role.status == out:
+		return slices.ContainsFunc(g.members, func(m *member) bool { return m.err == nil })
 	case len(g.members) > 0:
 		return true
-	case g.role.status == out:
-		return false
 	}
 	// We have no subscriptions left, but must stay in the group while leaving would lose acks. As the leader, we stay until our assigner
 	// has started, because from then on it commits the acks even if we leave. As a follower, we stay until the leader has confirmed them.

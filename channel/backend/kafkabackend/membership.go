@@ -59,6 +59,7 @@ type membershipListener interface {
 type peer struct {
 	id, instance string
 	announced    bool
+	impaired     bool  // see envelope.Impaired
 	heard        int64 // the broker's timestamp of the peer's last message
 	last         int64 // offset of the peer's last message
 	missed       int   // our own heartbeats read since the peer's last message
@@ -141,7 +142,7 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	if e.Seq <= p.seq {
 		return // a duplicate record
 	}
-	p.seq = e.Seq
+	p.seq, p.impaired = e.Seq, e.Impaired
 	for i := range e.Messages {
 		if r.peers[e.From] != p {
 			return // skip the rest, because an earlier message in e has removed the sender

@@ -15,6 +15,7 @@ type envelope struct {
 	From     string    `json:"from"`
 	Seq      uint64    `json:"seq"`
 	Messages []message `json:"messages"`
+	Impaired bool      `json:"impaired,omitempty"` // a broker does not answer the sender; see cutoff.go
 }
 
 // join returns the envelope's join message, or nil.
@@ -114,7 +115,7 @@ func (ps *peers) transmitAs(me string, m []message) error {
 	}
 	ps.seq++
 	seq := ps.seq
-	e := envelope{From: me, Seq: seq, Messages: m}
+	e := envelope{From: me, Seq: seq, Messages: m, Impaired: ps.impaired.Load()}
 	ps.mu.Unlock()
 	value, err := json.Marshal(&e)
 	if err != nil {

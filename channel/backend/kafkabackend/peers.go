@@ -46,6 +46,7 @@ type peers struct {
 	// leaseEnd is when we must stop delivering unless another heartbeat gets through, because our peers could soon declare us dead. It is
 	// in nanoseconds since the package variable "epoch".
 	leaseEnd atomic.Int64
+	impaired atomic.Bool // see envelope.Impaired
 }
 
 type joinState int

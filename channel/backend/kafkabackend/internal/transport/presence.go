@@ -53,7 +53,11 @@ func (b *Broker) probe() {
 	began := time.Now()
 	answer, err := b.Call(b.c.life, &metadata.Request{TopicNames: []string{}})
 	if err != nil {
-		b.silent.CompareAndSwap(nil, &began)
+		// Another request may have failed meanwhile, and noted a later time.
+		if since := b.silent.Load(); since == nil || since.After(began) {
+			b.silent.CompareAndSwap(since, &began)
+		}
+		b.closeIdle() // if the machine was replaced, each old connection would cost another timeout
 	} else if m, _ := answer.(*metadata.Response); !b.hasLeft() {
 		b.c.learn(m, make(map[string]error))
 	}
@@ -100,6 +104,9 @@ func (c *Cluster) candidates() []*Broker {
 	}
 	return slices.Concat(answering, silent, c.seeds, left)
 }
+
+// AnySilent reports whether a broker of the cluster has left the last request of this process unanswered.
+func (c *Cluster) AnySilent() bool { return slices.ContainsFunc(c.Brokers(), (*Broker).isSilent) }
 
 // Unreachable returns the brokers that belong to the cluster, but have not answered this process for longer than the cluster needs to
 // notice a dead broker. It returns nil if no broker answers.

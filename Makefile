@@ -22,7 +22,7 @@ MODULES := hack/bench hack/conformance hack/s3 hack/nats210 hack/dist hack/monit
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test cover test-release test-race test-cluster-race test-modules test-archives lint-clouds check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-runtimes test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test cover test-release test-race test-cluster-race test-modules test-archives lint-clouds check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-partitions test-runtimes test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -78,7 +78,7 @@ check-modules:
 	@hack/kafka which
 
 PARTS ?= test-race test-cluster-race test-modules fuzz simulate lint-clouds lint-cluster test-archives \
-	test-long test-limits test-bounds test-nats test-runtimes test-helm e2e test-upgrade test-store
+	test-long test-limits test-bounds test-nats test-partitions test-runtimes test-helm e2e test-upgrade test-store
 test-release: ## before a release: all that .ci/run leaves out (as root; Helm 4; half a day); it resumes, and PARTS="fuzz e2e" chooses
 	@hack/resume $(PARTS)
 
@@ -116,6 +116,9 @@ test-limits: ## measure limits by key with two dispatchers, kills, 100,000 waiti
 
 test-nats: ## stop, kill, freeze and empty the nodes of a NATS cluster under load, also in an upgrade (an hour: FAULTS=20 for less; SIDESTEP_NATS_SERVER=FILE for another version)
 	SIDESTEP_FAULTS=$(or $(FAULTS),200) $(GO) test -vet=off -count=1 -timeout 0 -v -run NATSCluster ./cmd/dispatcher/
+
+test-partitions: ## cut, kill and replace three servers and two dispatchers, on NATS and Kafka, and measure the pauses (as root; Linux, Java and Maven; 35 minutes: FAULTS=12 for less, SEED=N to repeat)
+	SIDESTEP_FAULTS=$(or $(FAULTS),50) SIDESTEP_SEED=$(SEED) $(GO) test -vet=off -count=1 -timeout 0 -parallel 2 -v ./internal/testing/partitiontest/
 
 test-runtimes: ## run steps on real frameworks and on the runtimes of functions (Linux, Python, Node, Java and Maven; downloads them; RUNTIMES="flask express" chooses)
 	GO=$(GO) hack/runtimes/run $(RUNTIMES)

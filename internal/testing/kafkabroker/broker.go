@@ -55,7 +55,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 	if err := Available(); err != nil {
 		return nil, err
 	}
-	folder, err := jars(ctx)
+	folder, err := Jars(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -31,8 +31,8 @@ func Available() error {
 // fetching serializes mvn runs, because concurrent runs corrupt each other's downloads.
 var fetching sync.Mutex
 
-// jars returns the folder with the broker's jars. On first use it downloads them with mvn.
-func jars(ctx context.Context) (string, error) {
+// Jars returns the folder with the broker's jars. On first use it downloads them with mvn.
+func Jars(ctx context.Context) (string, error) {
 	fetching.Lock()
 	defer fetching.Unlock()
 	cache, err := os.UserCacheDir()

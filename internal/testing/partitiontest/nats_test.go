@@ -1,0 +1,94 @@
+//go:build linux
+
+package partitiontest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// natsCluster has a stream for the probe named after each server.
+type natsCluster struct{ servers []*machine }
+
+func (c natsCluster) urls(port string) string {
+	return "nats://" + strings.Join(addresses(c.servers, port), ",nats://")
+}
+
+func (c natsCluster) settings() string {
+	return fmt.Sprintf(`backend: nats, nats: '{url: "%s", replicas: 3, streams: 4}'`, c.urls("4222"))
+}
+
+func (c natsCluster) relaysWrites() bool { return true }
+
+func (c natsCluster) server(m *machine) []string {
+	return []string{
+		os.Getenv(natsVariable), "-a", m.address, "-m", "8222", "-js", "-sd", m.disk, "-n", m.name,
+		"--cluster_name", "test", "--cluster", "nats://" + m.address + ":6222", "--routes", c.urls("6222"),
+	}
+}
+
+func connectNATS(m *machine) (jetstream.JetStream, error) {
+	nc, err := nats.Connect("nats://"+m.name+":4222", nats.NoReconnect())
+	if err != nil {
+		return nil, err
+	}
+	return jetstream.New(nc)
+}
+
+func (c natsCluster) prepare(ctx context.Context) error {
+	for _, m := range c.servers {
+		if status, text := request(ctx, http.MethodGet, "http://"+m.name+":8222/healthz", ""); status != http.StatusOK {
+			return fmt.Errorf("%s: %s", m.name, text)
+		}
+	}
+	js, err := connectNATS(c.servers[0])
+	if err != nil {
+		return err
+	}
+	defer js.Conn().Close()
+	for _, m := range c.servers {
+		s, err := js.Stream(ctx, m.name)
+		if errors.Is(err, jetstream.ErrStreamNotFound) {
+			s, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: m.name, Replicas: len(c.servers)})
+		}
+		if err != nil {
+			return err
+		}
+		if leader := s.CachedInfo().Cluster.Leader; leader != m.name {
+			_, err := js.Conn().RequestWithContext(ctx, "$JS.API.STREAM.LEADER.STEPDOWN."+m.name, fmt.Appendf(nil, `{"placement":{"preferred":%q}}`, m.name))
+			return errors.Join(fmt.Errorf("stream %s is led by %q", m.name, leader), err)
+		}
+	}
+	streams := js.ListStreams(ctx)
+	for s := range streams.Info() {
+		for _, replica := range s.Cluster.Replicas {
+			if !replica.Current {
+				err = fmt.Errorf("stream %s is behind on %s", s.Config.Name, replica.Name)
+			}
+		}
+	}
+	return errors.Join(err, streams.Err())
+}
+
+func (c natsCluster) probe(through *machine, attempt func(func(context.Context) error) bool) {
+	js, err := connectNATS(through)
+	if err == nil {
+		defer js.Conn().Close()
+	}
+	for attempt(func(ctx context.Context) error {
+		for _, m := range c.servers {
+			if err == nil {
+				_, err = js.Publish(ctx, m.name, nil)
+			}
+		}
+		return err
+	}) {
+	}
+}

@@ -72,7 +72,7 @@ type Config struct {
 	MaxBytesPerShard int64
 	// LateGroups makes an embedded Server create a log's subject and consumers only when the log gets its first record. Unused
 	// logs then cost almost nothing, but their groups are lost when the Server stops. The caller must therefore recreate all
-	// groups at each start, before publishing. Ordered logs and side logs are not affected.
+	// groups at each start, before publishing. Side logs are not affected.
 	LateGroups bool
 	// AckWait is how long the broker waits for an ack or a progress report before it redelivers a record. 0 means 10 s. A group
 	// keeps the value that it was created with.

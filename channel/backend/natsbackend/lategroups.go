@@ -21,8 +21,7 @@ import (
 // A restart forgets the groups that have no consumer yet. That is harmless: their log is still empty, and the next start creates them again
 // (see Config.LateGroups).
 //
-// Side logs and ordered logs get their consumers immediately. A side log is created only when it is needed anyway. An ordered log needs its
-// consumer to choose a leader.
+// Side logs get their consumers immediately, because a side log is created only when it is needed.
 
 // lateLogs tracks the logs of an embedded server whose consumers are created lazily.
 type lateLogs struct {
@@ -56,7 +55,7 @@ func newLateLogs() *lateLogs {
 }
 
 // appliesTo reports whether the log's subject and consumers are created lazily. It returns false for a nil receiver.
-func (l *lateLogs) appliesTo(e *entry) bool { return l != nil && !e.Ordered && e.Of == "" }
+func (l *lateLogs) appliesTo(e *entry) bool { return l != nil && e.Of == "" }
 
 // note starts tracking a log, if needed, and records whether the log expects few records (backend.Log.Quiet).
 func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
@@ -358,6 +357,28 @@ func (b *Backend) dropLateGroups(e *entry, group string) {
 	}
 }
 
+// awaitConsumer is lateLogs.await for a new member. A member of an ordered log can lead meanwhile, because events that skip the log need
+// a leader too.
+func (m *member) awaitConsumer() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.b.late.await(m) {
+		return false
+	}
+	if m.entry.Ordered {
+		m.order = newOrder(m, m.group)
+		m.b.spawn(m.order.run) // fails only if the Backend is closed, which Subscribe checks next
+	}
+	return true
+}
+
+// hasJoined reports whether the member is no longer waiting for its consumer.
+func (m *member) hasJoined() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.inbox != ""
+}
+
 // begin starts fetching records for a member whose consumer has just been created.
 func (m *member) begin() {
 	if err := m.joinLate(); err != nil {
@@ -374,6 +395,9 @@ func (m *member) joinLate() error {
 	m.inbox, m.unproven = m.b.nc.NewInbox()+".", time.Now()
 	if err := m.b.join(m); err != nil {
 		return err
+	}
+	if m.order != nil {
+		m.order.nudge()
 	}
 	m.ask()
 	return nil

@@ -28,6 +28,27 @@ func hasConsumer(t *testing.T, b *Backend, log, group string) bool {
 	return err == nil
 }
 
+func TestAnOrderedLogHasALeaderBeforeItHasAConsumer(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), LateGroups: true})
+	log := makeLog(t, b, true, "g")
+	sub := subscribe(t, b, log, "g", backend.Options{})
+	await.For(t, "a leader", sub.order.leads)
+	before, _ := sub.Term()
+	if hasConsumer(t, b, log, "g") {
+		t.Error("the group has a consumer before the first record")
+	}
+	publish(t, b, log, "1", "2")
+	for _, want := range []string{"1", "2"} {
+		if d := receive(t, sub); string(d.Data) != want {
+			t.Errorf("received %q, want %q", d.Data, want)
+		}
+	}
+	if after, _ := sub.Term(); after != before {
+		t.Errorf("the first record changed the term from %d to %d", before, after)
+	}
+}
+
 func TestAGroupGetsItsConsumerWithTheFirstRecord(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, ServerConfig{})

@@ -137,7 +137,7 @@ func (o *order) run() {
 			sleep.For(o.ctx, poll)
 			continue
 		}
-		if o.phase.Load() != delivering && !o.recover() {
+		if o.phase.Load() != delivering && o.m.hasJoined() && !o.recover() {
 			sleep.For(o.ctx, poll)
 			continue
 		}

@@ -121,7 +121,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	if b.deletesBeforeAck(&e) {
 		m.deletions = new(deletionQueue)
 	}
-	if b.late.await(m) {
+	if m.awaitConsumer() {
 		if b.isClosed() {
 			m.end(backend.ErrClosed)
 			return nil, fmt.Errorf("subscribe: %w", backend.ErrClosed)

@@ -55,8 +55,10 @@ type simulatedMoves struct {
 func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, b := range map[string]backend.Backend{"a": b, "b": m.other.Connect()} {
-		keeper, _ := b.(backend.SideKeeper)
-		if err := all.Add(name, &yieldingBackend{keeper}); err != nil {
+		if keeper, _ := b.(backend.SideKeeper); m.s.table[0].Subscriptions[0].Part.Flow == "" { // an ordered Sequence must browse its logs
+			b = &yieldingBackend{keeper}
+		}
+		if err := all.Add(name, b); err != nil {
 			m.s.T.Error(err)
 		}
 	}

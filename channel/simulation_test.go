@@ -136,8 +136,10 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		}
 	}
 	s.table[0].Ordered = s.r.IntN(2) == 0
-	for _, c := range s.table {
-		c.Ordered = c.Ordered || s.table[0].Ordered && seed%11 < 4 // a whole PerKey flow
+	for i, c := range s.table {
+		if s.table[0].Ordered && seed%11 < 4 { // a whole PerKey Sequence
+			c.Ordered, c.Subscriptions[0].Part = true, channel.Part{Flow: "s", Number: i}
+		}
 	}
 	for i := range s.length {
 		s.at = append(s.at, stepLog{

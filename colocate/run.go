@@ -152,7 +152,8 @@ func (a *attempt) choose() bool {
 				case !fits(handshake, a.run.Event):
 					a.pods.logTooLarge(d, handshake, size)
 					a.pods.askAgain(d, handshake)
-				case a.plan.chooses && !handshake.Chooses, a.run.Carry != "" && !handshake.Carries, r.httpLinks && !handshake.HTTPLinks:
+				case a.plan.chooses && !handshake.Chooses, a.run.Carry != "" && !handshake.Carries, r.httpLinks && !handshake.HTTPLinks,
+					a.run.Order != nil && !handshake.Orders:
 					a.pods.askAgain(d, handshake)
 				default:
 					a.pod, a.handshake, a.choice, a.vacated, a.given = d, handshake, c, d.vacated.Load(), nil
@@ -215,6 +216,10 @@ func (a *attempt) exchange(ctx context.Context) (flow.PodResult, bool) {
 		}
 		return flow.PodResult{}, true // call the steps directly, since any other pod would fail the same way
 	}
+	if o := a.run.Order; o != nil && o.Leads != nil && !o.Leads() {
+		a.choice.Done(balance.Outcome{})
+		return flow.PodResult{}, true
+	}
 	a.beginCalls()
 	defer a.endCalls()
 	got := a.send(ctx)
@@ -276,6 +281,9 @@ func (a *attempt) prepare(ctx context.Context) error {
 	}
 	if a.run.Spilled != "" {
 		limits.Wait = limits.Budget // a busy pod has already returned this event, so let it queue in the next pod
+	}
+	if o := a.run.Order; o != nil {
+		limits.SameKey, limits.Deadline = true, o.Within
 	}
 	a.limits = limits.Append(a.limits[:0])
 	a.extra[0] = event.Attribute{Name: wire.SlipHeader, Value: slip}

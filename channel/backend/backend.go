@@ -190,6 +190,8 @@ type Options struct {
 	Window int
 	// Buffer limits the bytes of records fetched but not yet received. A single record may exceed it. 0 means 64 KiB.
 	Buffer int
+	// Affinity says which process should lead an Ordered log. It may be nil, and a backend may ignore it.
+	Affinity *Affinity
 }
 
 // Subscription is one consumer (member) of a group. Its methods are safe for concurrent use. It reconnects indefinitely, with

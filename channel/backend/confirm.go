@@ -5,7 +5,8 @@ import "context"
 type confirmKey struct{ sideLogsOnly bool }
 
 // ConfirmEmpty returns a context that makes Admin.Lag double-check before it reports a log as empty or missing. Lag's first answer may come
-// from a stale replica. Use ConfirmEmpty where a wrong answer would lose or reorder records.
+// from a stale replica. Use ConfirmEmpty where a wrong answer would lose or reorder records. It also makes GroupBrowser.BrowseGroup show
+// each record whose ack could still be lost.
 //
 // The check is costly. It may write to the broker, and may take an extra second if the broker has not yet deleted the acked records.
 func ConfirmEmpty(ctx context.Context) context.Context {

@@ -83,12 +83,25 @@ func (s *Step) Can(a Ability) bool {
 
 // aloneOnLog reports whether an event may go straight to s, without being stored in s's log first. The log is needed:
 //
-//   - if other subscribers read it too, or if events must stay in order
+//   - if other subscribers read it too, or if events must stay in order (but see followsInOrder)
 //   - for an at-most-once step, which a redelivery to an earlier step would otherwise call again
 //   - for joins and callbacks, whose keys are derived from the stored record
-func (s *Step) aloneOnLog() bool {
-	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
-		(s.Join == nil || s.IsBranch())
+func (s *Step) aloneOnLog() bool { return !s.Channel.Ordered && s.needsNoRecord() }
+
+func (s *Step) needsNoRecord() bool {
+	return len(s.Channel.Subscriptions) == 1 && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() && (s.Join == nil || s.IsBranch())
+}
+
+// followsInOrder reports whether s may skip its Ordered log for answers of the given step, while no earlier event of their key is in that
+// log. The engine can tell only for neighbours in a Sequence whose partitions match, and whose answers no other process stores.
+func (s *Step) followsInOrder(before *Step) bool {
+	for _, one := range [...]*Step{before, s} {
+		if !one.Channel.Ordered || one.Kind != CallsURL || one.AnswersWithin > 0 || one.Join != nil || one.Part.Parallel || one.Removed() {
+			return false
+		}
+	}
+	return s.needsNoRecord() && s.Part.Flow != "" && s.Part.Flow == before.Part.Flow && s.Part.Number == before.Part.Number+1 &&
+		max(s.Channel.Partitions, 1) == max(before.Channel.Partitions, 1)
 }
 
 // CanSkipLog reports whether a step may process an event that is not in its own log.

@@ -51,6 +51,17 @@ type PodRun struct {
 	// Spilled names a pod that was too busy and handed the event back, or is "". If it is set, Run should try another pod, even for a
 	// single step.
 	Spilled string
+	// Order is set if the steps belong to an ordered Sequence.
+	Order *PodOrder
+}
+
+// PodOrder keeps a pod from reordering the events of a key. The pod must stop with Checkpoint at an answer that has another key than
+// PodRun.Event. A pod that cannot do so must not get the event.
+type PodOrder struct {
+	// Leads must return true just before the event is sent to a pod, which then starts steps for at most the time Within. Afterwards
+	// another dispatcher may have the key. Both are zero for an event without a key.
+	Leads  func() bool
+	Within time.Duration
 }
 
 // PodOutcome is how a PodRun ended.

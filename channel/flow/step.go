@@ -65,7 +65,7 @@ func (s *Step) Full() error {
 // step if so, and otherwise nil. If call is false, only a pod that hosts both steps may take this shortcut. If call is true, the dispatcher
 // may take it too. The engine makes further checks at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
-	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
+	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) && !next.followsInOrder(s) || next.Limited() {
 		return nil, false
 	}
 	if next.Channel.Namespace != s.Channel.Namespace {

@@ -54,6 +54,8 @@ type position struct {
 	order []uint8 // indexes in slip.calls of the steps chosen so far; only used with Slip.Choose
 	scope string  // the steps' Idempotency-Keys are derived from this; "" if an older dispatcher sent the event
 
+	keyChanged bool // set only with Limits.SameKey
+
 	tracing bool
 	trace   event.Trace // trace context of the latest call to a step; valid if tracing is set
 }
@@ -74,6 +76,7 @@ func (c *chain) advance(p *position, reply *event.Event) {
 	if reply != nil && c.limits.Carry != "" {
 		reply = reply.Inherit(p.event, c.limits.Carry)
 	}
+	p.keyChanged = c.limits.SameKey && reply != nil && reply.Get("partitionkey") != p.event.Get("partitionkey")
 	p.scope = c.keys.Step(c.index(p)).After(p.scope)
 	p.at++
 	p.first, p.event = false, reply
@@ -151,6 +154,9 @@ func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	case c.limits.SpillAfter >= 0 && !c.staysInPod():
 		wait = min(wait, c.limits.SpillAfter)
 	}
+	if c.limits.Deadline > 0 {
+		wait = min(wait, max(0, c.limits.Deadline-time.Since(c.began)))
+	}
 	if len(c.outcome.Ran) > 0 {
 		switch {
 		case c.limits.Room > 0 && event.RecordSize(c.event) > c.limits.Room:
@@ -183,8 +189,11 @@ func (c *chain) risk(now time.Time) time.Duration {
 }
 
 // needsCheckpoint reports whether the chain must stop so that the dispatcher can store the event. That is the case if a crash would lose
-// too much work, or if the event is scheduled for later delivery.
+// too much work, if the event is scheduled for later delivery, or if going on could reorder the events of a key.
 func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
+	if p.keyChanged || c.limits.Deadline > 0 && time.Since(c.began) >= c.limits.Deadline {
+		return true
+	}
 	if c.limits.Budget > 0 && c.staysInPod() {
 		risk -= fullPodGrace
 	}

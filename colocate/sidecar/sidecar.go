@@ -165,7 +165,7 @@ func (s *Sidecar) step(port uint16) *step {
 func (s *Sidecar) handshake() *wire.Handshake {
 	h := &wire.Handshake{
 		Pod: s.Pod, Namespace: s.Namespace, MinVersion: wire.MinVersion, Version: wire.Version,
-		Claims: s.Claims != "", Chooses: true, Carries: true, HTTPLinks: true, Inline: s.Inline, MaxEventBytes: s.MaxEventBytes,
+		Claims: s.Claims != "", Chooses: true, Carries: true, Orders: true, HTTPLinks: true, Inline: s.Inline, MaxEventBytes: s.MaxEventBytes,
 	}
 	for _, p := range s.Allow {
 		h.Ports = append(h.Ports, p.Number)

@@ -23,6 +23,8 @@ type Handshake struct {
 	Chooses bool `json:"chooses,omitempty"`
 	// Carries is true if the sidecar can copy attributes from each step's input to its answer (Limits.Carry).
 	Carries bool `json:"carries,omitempty"`
+	// Orders is true if the sidecar supports Limits.SameKey and Limits.Deadline.
+	Orders bool `json:"orders,omitempty"`
 	// HTTPLinks is true if the sidecar supports Step.HTTPLink.
 	HTTPLinks bool `json:"httpLinks,omitempty"`
 	// Inline is the largest event data, in bytes, that the sidecar keeps in memory. Do not send more unless Claims is true.

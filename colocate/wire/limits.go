@@ -36,6 +36,10 @@ type Limits struct {
 	// Carry lists, comma-separated, the event attributes to copy from each step's input to its answer. The sidecar must announce
 	// Handshake.Carries.
 	Carry string
+	// SameKey stops the chain at an answer that has another partitionkey than its step's input. Deadline is like Budget, but all time
+	// counts, and 0 turns it off. For both, the sidecar must announce Handshake.Orders.
+	SameKey  bool
+	Deadline time.Duration
 }
 
 // NoLimit disables Limits.SpillAfter or Limits.Budget.
@@ -73,6 +77,12 @@ func (l *Limits) Append(dst []byte) []byte {
 	}
 	if l.Stepwise {
 		dst = append(dst, ";stepwise"...)
+	}
+	if l.SameKey {
+		dst = append(dst, ";same-key"...)
+	}
+	if l.Deadline > 0 {
+		dst = appendMicros(append(dst, ";deadline="...), l.Deadline)
 	}
 	if l.Carry != "" {
 		dst = append(append(dst, ";carry="...), l.Carry...)
@@ -114,6 +124,10 @@ func ParseLimits(value string) (Limits, error) {
 			l.Traced = true
 		case "stepwise":
 			l.Stepwise = true
+		case "same-key":
+			l.SameKey = true
+		case "deadline":
+			l.Deadline, ok = micros(v)
 		case "carry":
 			l.Carry = v
 		}

@@ -154,6 +154,7 @@ func TestLimitsArriveAsTheyWereSent(t *testing.T) {
 		{"1", Limits{SpillAfter: NoLimit, Budget: NoLimit}},
 		{"1;spill-after=0;budget=0", Limits{}},
 		{"1;start=63;steps=64;room=1048576;spill-after=1500;budget=1000000", Limits{Start: 63, Steps: 64, Room: 1 << 20, SpillAfter: 1500 * time.Microsecond, Budget: time.Second}},
+		{"1;spill-after=0;budget=0;same-key;deadline=1000000", Limits{SameKey: true, Deadline: time.Second}},
 		{"1;spill-after=0;budget=0;carry=subject,order", Limits{Carry: "subject,order"}},
 		{"1;start=1;spill-after=0;budget=0;wait=30000000;traced", Limits{Start: 1, Wait: 30 * time.Second, Traced: true}},
 	} {
@@ -180,7 +181,7 @@ func TestTheHotPathDoesNotAllocate(t *testing.T) {
 	}
 	o, buf := outcomes[1].Outcome, make([]byte, 0, 512)
 	got := Outcome{Ran: make([]Timing, 0, 8)}
-	l := Limits{1, 2, 3, 4, time.Second, time.Second, time.Second, true, true, ""}
+	l := Limits{1, 2, 3, 4, time.Second, time.Second, time.Second, true, true, "", true, time.Second}
 	if n := testing.AllocsPerRun(100, func() {
 		buf = o.Append(buf[:0])
 		if err := ParseOutcome(outcomes[1].text, &got); err != nil {

@@ -20,6 +20,8 @@ type subscription struct {
 	given   []*backend.Delivery
 	address string
 	closed  bool
+
+	affinity *backend.Affinity
 }
 
 var (
@@ -46,7 +48,7 @@ func (b *Backend) Subscribe(
 		}
 		s = &subscription{
 			b: b, name: name, log: l, group: g,
-			window: o.Window, held: make(map[*pending]struct{}),
+			window: o.Window, affinity: o.Affinity, held: make(map[*pending]struct{}),
 		}
 		b.subs[s] = struct{}{}
 		b.store.members++
@@ -157,11 +159,19 @@ func (s *subscription) wasGiven() bool {
 
 // Term implements backend.Leader.
 func (s *subscription) Term() (term uint64, known bool) {
+	to := s.affinity.Target()
+	preferred := to != nil && to.LedHere()
 	st := s.b.store
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	gone := st.logs[s.log.name] != s.log || s.log.groups[s.name] != s.group
-	if s.closed || s.b.closed || s.b.cut || gone || !s.log.ordered || !s.group.owns(s) {
+	if s.closed || s.b.closed || s.b.cut || gone || !s.log.ordered {
+		return 0, true
+	}
+	if owner := s.group.owner; preferred && owner != nil && owner.b != s.b && owner.holding() == 0 {
+		st.leave(s.group, owner)
+	}
+	if !s.group.owns(s) {
 		return 0, true
 	}
 	return s.group.term, true

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
@@ -29,6 +31,9 @@ const (
 	browseBatch       = 512
 	browseBytes       = 256 << 10
 )
+
+// ackSaveTime is how long a killed server can forget an ack. NATS writes a consumer's state at most every 100 ms.
+const ackSaveTime = 150 * time.Millisecond
 
 // errNoStream means that the log's stream does not exist on the server.
 var errNoStream = fmt.Errorf("read a record: stream not found: %w", backend.ErrUnavailable)
@@ -83,9 +88,38 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	if i.NumAckPending == 0 {
 		settled = max(settled, i.Delivered.Stream)
 	}
+	if backend.MustConfirmEmpty(ctx, log) {
+		return b.browseUnconfirmed(ctx, &e, i, after, show)
+	}
 	return b.browse(ctx, &e, b.firstUnacked(&e, i, settled), after, func(d *backend.Delivery) bool {
 		return acks[d.Offset].stored == d.Stored.UnixNano() || show(d)
 	})
+}
+
+// browseUnconfirmed shows the records whose acks could still be lost. It trusts none of our own acks, and gives the server time to save
+// the acks that it has reported. A cluster is read again after that time, because a node that has just woken may lack the newest records.
+func (b *Backend) browseUnconfirmed(ctx context.Context, e *entry, i *jetstream.ConsumerInfo, after backend.Position, show func(*backend.Delivery) bool) error {
+	from, more := b.firstUnacked(e, i, ackFloor(i)), true
+	err := b.browse(ctx, e, from, after, func(d *backend.Delivery) bool {
+		from, more = d.Offset+1, show(d)
+		return more
+	})
+	var pause time.Duration
+	switch {
+	case err != nil || !more:
+		return err
+	case b.config.Replicas > 1:
+		pause = ackSaveTime
+	case i.AckFloor.Last != nil:
+		pause = ackSaveTime - max(0, i.TimeStamp.Sub(*i.AckFloor.Last))
+	}
+	if !sleep.For(ctx, pause) {
+		return contextError(ctx)
+	}
+	if b.config.Replicas > 1 {
+		return b.browse(ctx, e, from, after, show)
+	}
+	return nil
 }
 
 // browse calls show() for each record of the log. It starts at the given sequence or after the given position, whichever is later.

@@ -39,7 +39,7 @@ var ErrDied = errors.New("connection reset")
 
 func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 	pod, n := p.choose(r)
-	if pod == "" {
+	if pod == "" || r.Order != nil && r.Order.Leads != nil && !r.Order.Leads() {
 		return channel.PodResult{}
 	}
 	p.World.Mu.Lock()
@@ -131,7 +131,8 @@ func (p *Pods) run(ctx context.Context, r *channel.PodRun, pod string, n int) ch
 			return spill(k, channel.Overloaded)
 		case t == TooLarge:
 			return spill(k, channel.TooLarge)
-		case k > 0 && time.Since(start)-res.Moved >= r.Budget:
+		case k > 0 && time.Since(start)-res.Moved >= r.Budget,
+			k > 0 && r.Order != nil && (e.Get("partitionkey") != r.Key || r.Order.Within > 0 && time.Since(start) >= r.Order.Within):
 			return spill(k, channel.Checkpoint)
 		}
 		s, began := steps[k], time.Now()

@@ -403,6 +403,9 @@ func (s *share) slow() bool {
 
 // appendFor stores r in c's log, or in c's inbox if r is an event that a workflow listens for.
 func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Record) error {
+	if c.Ordered {
+		defer eng.chains.wrote(c, r.Key, time.Now())
+	}
 	if !eng.hooks.Listeners.IsHeard(c, r) {
 		return eng.append(ctx, c.LogName(), r)
 	}

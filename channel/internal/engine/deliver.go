@@ -84,6 +84,9 @@ func (t *task) callURL(s *flow.Step) Outcome {
 			return t.backFromPod(s, &res)
 		}
 	}
+	if t.at.Travel == flow.ShortCircuited && t.queue.lockAt(s) != nil && !t.queue.leads() {
+		return Outcome{Verdict: MustBeStored}
+	}
 	if t.at.Travel == flow.InPod {
 		return Outcome{Verdict: MustBeStored} // a pod returned the event and no other pod can take it, so queue it in the step's log
 	}

@@ -54,6 +54,7 @@
 // The other files handle special cases:
 //
 //   - per-key ordering: order.go, orderreading.go, ordersync.go, keyqueue.go, queueentry.go, requeue.go, and strays.go after an edit
+//   - skipping the logs of an ordered Sequence: orderedchain.go, storedkeys.go
 //   - steps that share a pod, and a pod that dies in mid-chain: pods.go
 //   - Brokers: broker.go, brokercycles.go. A Trigger's filter is compiled by package filter, put into Channel.Trigger by
 //     kube/watch or sequence/manifest, and applied by flow.Broker.Wanted before the event is stored.

@@ -344,11 +344,12 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 
 // moveOrGo moves the event from s to another step, normally by storing it there. But two processes with different flow versions could keep
 // moving a stored event back and forth. If that seems likely, this task takes the event to the other step in memory.
+// So it does with the reply of an ordered Sequence, which would lose its place in an unordered side log.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
 		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // store the event, so that its key stays in order: see strays.go
 	}
-	if !to.StoppedHere() && t.isOfAnotherTable(s) {
+	if !to.StoppedHere() && (t.isOfAnotherTable(s) || t.at.Leg == flow.ToReply && t.keepsOrderAt(s)) {
 		return Outcome{Verdict: StepMoved, Step: to}
 	}
 	return t.moveTo(to)

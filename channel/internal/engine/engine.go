@@ -87,6 +87,7 @@ type Engine struct {
 	cycles     cycleFinder
 	recreating singleflight.Group // deduplicates calls to recreate, by log name
 	horizon    horizon
+	chains     orderedChains
 	attempts   attempts
 	overdue    sidelog.Overdue
 	panics     panicScores
@@ -216,6 +217,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 			eng.add(s)
 		}
 	}
+	eng.linkOrders(v)
 	if eng.backlogs.Needed() {
 		eng.Loop("backlogs", eng.backlogs.Watch)
 	}

@@ -38,6 +38,12 @@ type order struct {
 	direct keyTasks // the keys with an event in flight that came straight from the channel's log, not from a queue
 	strays strays
 
+	// These fields let events skip the channel's log: see orderedchain.go.
+	previous atomic.Pointer[order] // the same partition of the step whose answers may skip the log, or nil
+	affinity backend.Affinity
+	stored   storedKeys
+	callTime average
+
 	loading sync.Mutex // held by the task that is loading the queues
 
 	mu        sync.Mutex
@@ -45,11 +51,15 @@ type order struct {
 	storing   int        // the number of tasks that have called order.begin but not yet order.end
 	replacing bool       // true while replace is running
 	keyQueues *keyQueues // nil until loaded
+
+	open    context.Context // ends when the subscription to the channel's log begins to close; nil before the first subscription
+	endOpen context.CancelFunc
 }
 
 func newOrder(main *runner, purpose string) *order {
 	o := &order{main: main, purpose: purpose, strays: strays{turn: make(chan struct{}, 1)}}
 	o.changed.L = &o.mu
+	o.stored.order, o.stored.hurry = o, make(chan struct{}, 1)
 	return o
 }
 
@@ -89,9 +99,32 @@ func (o *order) log() string { return backend.SideLog(o.main.log, o.main.uid, o.
 func (o *order) opened(sub backend.Subscription) {
 	o.leader.Store(nil)
 	if l, ok := sub.(backend.Leader); ok {
+		o.mu.Lock()
+		o.open, o.endOpen = context.WithCancel(o.main.session)
+		o.mu.Unlock()
 		o.leader.Store(&l)
 	} else if sub != nil {
 		o.main.eng.noKeyQueues.Store(true)
+	}
+}
+
+// join keeps the subscription open until the caller calls o.main.tasks.Done. It returns o.open, or nil if it is too late.
+func (o *order) join() context.Context {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.open == nil || o.open.Err() != nil {
+		return nil
+	}
+	o.main.tasks.Add(1)
+	return o.open
+}
+
+// closing makes join fail until the next subscription.
+func (o *order) closing() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.open != nil {
+		o.endOpen()
 	}
 }
 
@@ -323,6 +356,26 @@ func (k *keyTasks) enter(key string, t *task) bool {
 	}
 	k.waiting[key] = nil
 	return true
+}
+
+// tryEnter is like enter, but queues nothing.
+func (k *keyTasks) tryEnter(key string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if _, busy := k.waiting[key]; busy {
+		return false
+	}
+	if k.waiting == nil {
+		k.waiting = make(map[string][]*task)
+	}
+	k.waiting[key] = nil
+	return true
+}
+
+func (k *keyTasks) running() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.waiting)
 }
 
 func (k *keyTasks) has(key string) bool {

@@ -442,7 +442,7 @@ func wantInOrder(w *World, step string, skip int) (n int) {
 
 func TestOrder_SurvivesEdits(t *testing.T) {
 	edits := []string{"xabc", "axbc", "abxc", "bc", "ac", "ab", "c", "axc", "acb", "cab", "bac", "cba", "xabc abc", "xabc yxabc", "bc c", "bc abc"}
-	Simulate(t, uint64(2*len(edits)), func(t *testing.T, seed uint64) {
+	Simulate(t, uint64(3*len(edits)), func(t *testing.T, seed uint64) {
 		w, r, n := NewEditWorld(t, 500), rand.New(rand.NewPCG(seed, 0)), 0
 		defer func() { w.Stop() }()
 		var table []*channel.Channel
@@ -450,7 +450,9 @@ func TestOrder_SurvivesEdits(t *testing.T) {
 			next := Steps(letters, egress.Policy{Retry: 100, Delay: 5 * time.Second, Backoff: egress.Linear})
 			next[len(next)-1].Subscriptions[0].Reply = ToURL("end")
 			for _, c := range next {
-				c.Ordered = true
+				if c.Ordered = true; seed%3 == 0 {
+					c.ShortCircuit = channel.Always
+				}
 			}
 			for _, c := range table[min(len(next), len(table)):] {
 				lost := *c

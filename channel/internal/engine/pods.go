@@ -59,6 +59,13 @@ func (t *task) runInPod(s *flow.Step) flow.PodResult {
 	if n == 0 {
 		return flow.PodResult{}
 	}
+	var order *flow.PodOrder
+	if n > 1 && s.Next != nil && s.Next.Channel.Ordered {
+		n = t.stepsInOrder(s, n)
+	}
+	if n > 1 && s.Next != nil && s.Next.Channel.Ordered || t.queue.lockAt(s) != nil {
+		order = t.queue.podOrder()
+	}
 	eng := t.r.eng
 	h := t.hops.call(s, flow.ToStep, s.Address, t.at.Event)
 	if t.at.pod != "" {
@@ -71,7 +78,7 @@ func (t *task) runInPod(s *flow.Step) flow.PodResult {
 	span := eng.BeginHop(h)
 	last := s.Chain.Step(min(n, len(s.Chain.Steps)) - 1)
 	run := flow.PodRun{
-		Chain: s.Chain, Most: n, Event: h.Event, Traced: span != nil, Key: t.in.rec.Key, Budget: t.chain.riskLeft(),
+		Chain: s.Chain, Most: n, Event: h.Event, Traced: span != nil, Key: t.in.rec.Key, Budget: t.chain.riskLeft(), Order: order,
 		AttemptTimeout: eng.AttemptTimeout, ReplyOwner: last.ReplyOwner(), ReplyMemory: replyMemory(last, t.sender.newRelay(last)), Spilled: t.at.pod,
 		Scope: flow.RunOf(t.at.Event).Scope, Carry: s.Channel.CarriedInPods(), WantsAnswer: wantsAnswer(t.at.Event) || last.JoinsAnswer(),
 	}

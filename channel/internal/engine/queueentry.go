@@ -49,6 +49,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			}
 		}
 		if first {
+			t.queue.term = l.term
 			return 0, false
 		}
 		if errors.Is(err, sidelog.ErrBesideOlderRelease) && !r.sideLog {
@@ -97,6 +98,9 @@ type queueEntry struct {
 	queued   bool   // this task has stored the event in the side log
 	requeued bool   // the record was appended to the same side log again
 	passed   bool   // see passKey
+
+	term  uint64    // the leadership term in which the event's turn came
+	locks []keyLock // the later steps at which the task holds its key
 }
 
 // isCancelled reports whether e, an event for r's subscription, belongs to a cancelled run.

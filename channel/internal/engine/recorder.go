@@ -57,6 +57,9 @@ func (t *task) noteOutcome(s *flow.Step, o *Outcome) {
 }
 
 func (rep *reporter) noteSent(h *flow.Hop) {
+	if rep.r.order != nil {
+		rep.r.eng.chains.called(h, rep.in.rec.Key)
+	}
 	if rep.notes != nil {
 		rep.notes.Sent(h)
 	}

@@ -111,6 +111,9 @@ func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	if !s.Can(flow.AnswerEarly) || s.Last() && wantsAnswer(answer) || payload.Refers(answer) {
 		return nil
 	}
+	if s.Next != nil && s.Next.Channel.Ordered {
+		return nil // only the task can take the key at the next step
+	}
 	if s.ReplyBroker != nil && l.repliesLeft > 1 {
 		return successor(s, s.ReplyBroker.Wanted(answer))
 	}

@@ -21,6 +21,9 @@ func (q *queueEntry) passKey() {
 
 // releaseKey is called when the task has ended.
 func (q *queueEntry) releaseKey() {
+	for _, l := range q.locks {
+		l.order.unlock(q.in.rec.Key)
+	}
 	if q.passed {
 		q.r.keyTasks.countRequeues(q.in.rec.Key, -1)
 	} else {

@@ -277,7 +277,7 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 		}
 	}
 	n := successor(s, wanted)
-	if n == nil || !t.sender.relay.began(n) && !t.r.mayPassNow(n, answer, t.chain.Ran, time.Since(t.chain.Started)) {
+	if n == nil || !t.sender.relay.began(n) && !t.r.mayPassNow(n, answer, t.chain.Ran, time.Since(t.chain.Started)) || !t.keepsOrderTo(s, n, answer) {
 		return t.at.toReply(s, answer)
 	}
 	if s.ReplyBroker != nil {

@@ -180,6 +180,9 @@ func (r *runner) subscribe() (err error) {
 	if !r.sideLog {
 		r.asks()
 	}
+	if r.order != nil && !r.sideLog {
+		o.Affinity = &r.order.affinity
+	}
 	r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, o)
 	if err != nil {
 		r.sub = nil
@@ -213,6 +216,8 @@ func (r *runner) reopen() {
 func (r *runner) close() {
 	if r.ordered() {
 		r.reopen() // release the events that wait in memory, because the side log's next reader must see all of them
+	} else if r.order != nil {
+		r.order.closing()
 	}
 	r.endHeadStarts()
 	r.tasks.Wait()

@@ -69,8 +69,14 @@ func inOrderedSequence(s *flow.Step) bool {
 // awaitStrays keeps a key's events in order after a flow edit. The edit may have left older events with the same key in the wrong step's
 // log. Until they have moved, awaitStrays tells the task to wait. Otherwise it returns the zero Outcome.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
-	o := t.r.order
-	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
+	if !t.keepsOrderAt(s) {
+		return Outcome{}
+	}
+	o := t.queue.orderAt(s)
+	if l := t.queue.lockAt(s); l != nil && !t.isEditedSinceLock(l) {
+		return Outcome{} // the check at the chain's first step has covered all later logs
+	}
+	if o == nil || o.strays.none.Load() == t.view.Epoch() || t.at.Leg == flow.ToSpill ||
 		!o.usable() || t.r.eng.Sides.IsShut() || t.in.view().IsRedriven() {
 		return Outcome{}
 	}
@@ -108,6 +114,13 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 		}
 	}
 	slices.SortFunc(steps, func(a, b *flow.Step) int { return a.Part.Number - b.Part.Number })
+	defer func() { // another process may have moved a stray into one of the logs
+		for _, at := range steps {
+			if o := t.r.eng.chains.orderOf(at.Channel, t.in.rec.Key); o != nil && at.UID != s.UID {
+				o.stored.forget()
+			}
+		}
+	}()
 	if first && len(v.Versions(s)) > 1 {
 		steps = slices.Repeat(steps, 2) // read all logs twice, because a stray may move to a log that has just been read
 	}
@@ -135,6 +148,11 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 	return keys
 }
 
+// isEditedSinceLock also checks the task's own table, because an edit may have been undone.
+func (t *task) isEditedSinceLock(l *keyLock) bool {
+	return t.view.HasEdited(l.step) || t.r.eng.Tables.Current().HasEdited(l.step)
+}
+
 // noteStray handles a flow edit that happened while the task ran. The task followed the old flow, so it may have stored its event in what
 // is now the wrong log. noteStray makes the next event with the same key check the logs first, so that it does not overtake this event.
 func (t *task) noteStray(ending flow.Ending) {
@@ -145,7 +163,11 @@ func (t *task) noteStray(ending flow.Ending) {
 	if s == nil || !t.keepsOrderAt(s) {
 		return
 	}
-	if stray := now != t.view && now.HasEdited(s); stray || ending == flow.Spilled && s.Part.Number == 0 {
+	stray, moved := now != t.view && now.HasEdited(s), ending == flow.Spilled
+	if locks := t.queue.locks; len(locks) > 0 { // without an edit, a chain spills its event into the right log
+		stray, moved = stray || t.isEditedSinceLock(&locks[0]), false
+	}
+	if stray || moved && s.Part.Number == 0 {
 		x, key := &t.r.order.strays, hashOfKey(t.in.rec.Key)
 		x.turn <- struct{}{}
 		defer func() { <-x.turn }()

@@ -40,6 +40,9 @@ const (
 
 // leaveWindow moves a waiting event to a side log, which frees its window slot. Short waits and unmovable events stay in memory.
 func (t *task) leaveWindow(s *flow.Step, a action) action {
+	if t.at.Leg == flow.ToReply && t.keepsOrderAt(s) && t.queue.orderAt(s) == nil {
+		a.stays = true // an edit has brought the reply here, and only its unacked record holds back the key's later events
+	}
 	if a.stays || a.turnAt != nil || !t.in.movable(&t.at) {
 		return a
 	}
@@ -107,6 +110,9 @@ func (t *task) storeWaiting(s *flow.Step, pause time.Duration) error {
 	}
 	if t.r.order != nil && t.in.rec.Key != "" && s.UID == t.r.uid {
 		return t.queue.storeFirst(s, e, answer, &p)
+	}
+	if l := t.queue.lockAt(s); l != nil {
+		return t.queue.storeFirstAt(l, s, e, answer, &p)
 	}
 	purpose := sidelog.Retry(pause)
 	if p.Leg == flow.ToStep && UntilDue(t.at.Event) > 0 {

@@ -189,7 +189,7 @@ func colocationOf(all []adminapi.Step, names []string) (*Colocation, error) {
 		}
 	}
 	if len(c.Steps) > 1 && !slices.ContainsFunc(all, func(s adminapi.Step) bool { return s.Next != "" || s.Kind == sequence.BrokerKind }) {
-		c.Note("Events are still stored between these steps, as with ordering PerKey or shortCircuit Never.")
+		c.Note("Events are still stored between these steps, as with shortCircuit Never.")
 	}
 	return c, nil
 }

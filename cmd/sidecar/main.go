@@ -10,7 +10,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"flag"
@@ -29,6 +28,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/colocate/sidecar"
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
@@ -220,7 +220,7 @@ func serve(ctx context.Context, o *options, stdout io.Writer) error {
 	}
 	o.Idle = debug.FreeOSMemory
 	if o.tlsKey != "" {
-		pair, err := tls.LoadX509KeyPair(o.tlsKey, o.tlsKey)
+		pair, err := textfile.KeyPair(o.tlsKey, o.tlsKey)
 		if err != nil {
 			return usageError{fmt.Errorf("--tls-key: %w", err)}
 		}

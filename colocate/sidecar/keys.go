@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/colocate/wire"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Keys loads the public keys that verify routing slips. Each file has one or more Ed25519 keys, as PEM blocks of type PUBLIC KEY.
@@ -112,7 +113,7 @@ func readFile(name string) ([]byte, error) {
 	if len(b) > maxKeyFile {
 		return nil, fmt.Errorf("%s has more than %d bytes", name, maxKeyFile)
 	}
-	return b, nil
+	return notation.UTF8(b), nil
 }
 
 // parseKeys parses PEM-encoded public keys. It rejects other PEM blocks, above all private keys, which must never be in a pod.

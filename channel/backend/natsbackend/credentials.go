@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
+
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 )
 
 // validateIdentity checks the credential and certificate fields.
@@ -105,7 +106,7 @@ func (c *Config) authentication() ([]nats.Option, error) {
 
 func (c *Config) credentials() ([]nats.Option, error) {
 	jwt := func() (string, error) {
-		content, err := os.ReadFile(c.CredentialsFile)
+		content, err := textfile.Read(c.CredentialsFile)
 		if err != nil {
 			return "", fmt.Errorf("read credentials: %w", err)
 		}
@@ -139,11 +140,11 @@ func (c *Config) reread(file string) string {
 
 // secretIn returns a file's content without surrounding white space.
 func secretIn(file string) (string, error) {
-	content, err := os.ReadFile(file)
+	content, err := textfile.Read(file)
 	if err != nil {
 		return "", fmt.Errorf("read secret: %w", err)
 	}
-	s := strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff"))
+	s := strings.TrimSpace(string(content))
 	if s == "" {
 		return "", fmt.Errorf("secret file %s is empty", file)
 	}
@@ -152,7 +153,7 @@ func secretIn(file string) (string, error) {
 
 // keyIn reads a user's key pair from a file. The caller must wipe the key pair.
 func keyIn(file string) (nkeys.KeyPair, error) {
-	content, err := os.ReadFile(file)
+	content, err := textfile.Read(file)
 	if err != nil {
 		return nil, fmt.Errorf("read nkey: %w", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/savedas"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -124,6 +125,16 @@ func TestAuthenticationIsNotPassedBy(t *testing.T) {
 			server.Options{Username: "sidestep", Password: secret},
 			Config{User: "sidestep", PasswordFile: file(t, secret+"\n")},
 			Config{User: "sidestep", PasswordFile: file(t, "wrong-"+secret)},
+		},
+		"password from PowerShell": {
+			server.Options{Username: "sidestep", Password: secret},
+			Config{User: "sidestep", PasswordFile: file(t, savedas.PowerShell(secret+"\n"))},
+			Config{User: "sidestep", PasswordFile: file(t, savedas.PowerShell("wrong-"+secret))},
+		},
+		"credentials from PowerShell": {
+			realm.options(t),
+			Config{CredentialsFile: file(t, savedas.PowerShell(realm.credentials(t, user, realm.account)))},
+			Config{CredentialsFile: file(t, savedas.Notepad(other.credentials(t, user, other.account)))},
 		},
 		"token": {
 			server.Options{Authorization: secret}, Config{Token: secret}, Config{Token: "wrong-" + secret},

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 )
 
 // dialer opens connections for the client library. It does the TLS handshake itself, so that the wire wrapper sees unencrypted
@@ -211,7 +212,7 @@ func (d *dialer) serverName(address string) string {
 func (c *Config) tls() (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CAFile != "" {
-		content, err := os.ReadFile(c.CAFile)
+		content, err := textfile.Read(c.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read authorities: %w", err)
 		}
@@ -221,7 +222,7 @@ func (c *Config) tls() (*tls.Config, error) {
 		}
 	}
 	if c.CertFile != "" {
-		pair, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+		pair, err := textfile.KeyPair(c.CertFile, c.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", c.CertFile, c.KeyFile, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -75,7 +76,7 @@ func (a *app) readWhole(file string) (string, error) {
 	if len(text) > maxWrapped {
 		return "", fmt.Errorf("is larger than %d MiB", maxWrapped>>20)
 	}
-	return strings.ReplaceAll(strings.TrimPrefix(string(text), "\ufeff"), "\r\n", "\n"), err
+	return strings.ReplaceAll(string(notation.UTF8(text)), "\r\n", "\n"), err
 }
 
 // documentStart matches the YAML document separator "---". No parser is needed, as YAML forbids such a line inside a scalar.

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/sidestep-dev/sidestep/internal/testing/savedas"
 )
 
 func wrapped(t *testing.T, text string, flags ...string) (stdout, stderr string, status int) {
@@ -27,6 +29,7 @@ func TestWrapKeepsTheTextOfAWorkflow(t *testing.T) {
 	)
 	for _, c := range []struct{ text, flag, namespace, definition string }{
 		{file, "", "shop", file},
+		{savedas.PowerShell(file), "", "shop", file},
 		{json, "", "shop", json},
 		{"\ufeff" + strings.ReplaceAll("---\n"+file+"--- # the end", "\n", "\r\n"), "-n=test", "test", file},
 		{broker + "---\n" + file, "", "shop", file},

@@ -1,25 +1,28 @@
 package notation
 
 import (
+	"bytes"
 	"math/bits"
 	"regexp"
 	"strings"
 	"unicode/utf16"
 )
 
-// Secret strips the byte order mark and the final line break that an editor may have added to a secret's file. It also decodes
-// UTF-16 with a byte order mark, which is what ">" writes in Windows PowerShell.
-func Secret(content string) string {
-	if little := strings.HasPrefix(content, "\xff\xfe"); len(content)%2 == 0 && (little || strings.HasPrefix(content, "\xfe\xff")) {
-		units := make([]uint16, len(content)/2)
+// Secret decodes a secret's file with UTF8, and strips the final line break that an editor may have added.
+func Secret(content string) string { return strings.TrimRight(string(UTF8([]byte(content))), "\r\n") }
+
+// UTF8 strips a text's byte order mark. It also decodes UTF-16 with that mark, which is what ">" writes in Windows PowerShell.
+func UTF8(text []byte) []byte {
+	if little := bytes.HasPrefix(text, []byte("\xff\xfe")); len(text)%2 == 0 && (little || bytes.HasPrefix(text, []byte("\xfe\xff"))) {
+		units := make([]uint16, len(text)/2)
 		for i := range units {
-			if units[i] = uint16(content[2*i])<<8 | uint16(content[2*i+1]); little {
+			if units[i] = uint16(text[2*i])<<8 | uint16(text[2*i+1]); little {
 				units[i] = bits.ReverseBytes16(units[i])
 			}
 		}
-		content = string(utf16.Decode(units))
+		text = []byte(string(utf16.Decode(units)))
 	}
-	return strings.TrimRight(strings.TrimPrefix(content, "\ufeff"), "\r\n")
+	return bytes.TrimPrefix(text, []byte("\ufeff"))
 }
 
 var calendarUnit = regexp.MustCompile(`^P[^T]*[1-9][0-9.,]*[YM]`)

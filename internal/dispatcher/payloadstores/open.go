@@ -16,6 +16,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 )
 
 // ErrURL is returned for a URL that does not name a valid store.
@@ -203,10 +204,25 @@ func openNATS(ctx context.Context, u *url.URL, o URLOptions) (claimcheck.Store, 
 	return natsstore.Open(ctx, o.NATS, c)
 }
 
+// credentialsIn is like nats.UserCredentials, and reads the file with textfile.Read at each login.
+func credentialsIn(file string) nats.Option {
+	var login nats.Options // the client asks for the JWT before it asks for the signature
+	return nats.UserJWT(func() (string, error) {
+		content, err := textfile.Read(file)
+		if err == nil {
+			err = nats.UserCredentialBytes(content)(&login)
+		}
+		if err != nil {
+			return "", err
+		}
+		return login.UserJWT()
+	}, func(nonce []byte) ([]byte, error) { return login.SignatureCB(nonce) })
+}
+
 func dialNATS(ctx context.Context, address, credentials string, c natsstore.Config) (claimcheck.Store, error) {
 	options := []nats.Option{nats.Name("sidestep claims"), nats.MaxReconnects(-1)}
 	if credentials != "" {
-		options = append(options, nats.UserCredentials(credentials))
+		options = append(options, credentialsIn(credentials))
 	}
 	conn, err := nats.Connect(address, options...)
 	if err != nil {

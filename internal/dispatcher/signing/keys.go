@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // File is the name of the file that lists all keys. It is in the same folder as the signing key's file.
@@ -62,7 +63,7 @@ type Key struct {
 // Parse reads the output of Format, or a single key. Its errors never contain key material.
 func Parse(text []byte) ([]Key, error) {
 	var keys []Key
-	for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
+	for i, line := range strings.Split(strings.TrimSpace(string(notation.UTF8(text))), "\n") {
 		k, err := parseLine(strings.Fields(line))
 		if err == nil && (i == 0) != (k.Role == Signs) {
 			err = errors.New("want the key that signs in the first line, and no other there")

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // This file generates and reads the key that signs routing slips, which tell a sidecar what to run. See colocate/wire.
@@ -32,7 +34,7 @@ func SlipKeyFile(file string) (ed25519.PrivateKey, error) {
 
 // ParseSlipKey parses a PEM-encoded PKCS #8 private key.
 func ParseSlipKey(b []byte) (ed25519.PrivateKey, error) {
-	block, _ := pem.Decode(b)
+	block, _ := pem.Decode(notation.UTF8(b))
 	if block == nil {
 		return nil, errors.New("no PEM block; want a PKCS #8 Ed25519 private key")
 	}

@@ -112,7 +112,7 @@ var rules = []rule{
 		of:      []string{"channel/backend/..."}, deep: true, never: []string{
 			"channel", "channel/event/...", "channel/egress/...", "channel/ingress/...",
 			"sequence/...", "claimcheck/...", "colocate/...", "internal/...",
-		}, unless: []string{"internal/base/sleep", "internal/natsserver", "internal/testing/await"},
+		}, unless: []string{"internal/base/sleep", "internal/base/notation", "internal/base/textfile", "internal/natsserver", "internal/testing/await"},
 	},
 	{
 		name:    "the changes to the NATS server know nothing of ours",
@@ -128,7 +128,7 @@ var rules = []rule{
 		name:    "the Kafka transport knows nothing of groups, catalog or channels",
 		instead: "keep it to brokers, topics and records: kafkabackend knows what they are for",
 		of:      []string{"channel/backend/kafkabackend/internal/transport"}, deep: true,
-		never: dataPlane, unless: []string{"channel/backend", "internal/base/sleep"}, // channel/backend is needed for Record and the error values
+		never: dataPlane, unless: []string{"channel/backend", "internal/base/notation", "internal/base/textfile", "internal/base/sleep"}, // channel/backend is needed for Record and the error values
 	},
 	{
 		name:    "percent-encoding needs nothing of ours",

@@ -4,13 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"regexp"
 	"strings"
 
 	"github.com/segmentio/kafka-go/sasl"
 	saslplain "github.com/segmentio/kafka-go/sasl/plain"
 	"github.com/segmentio/kafka-go/sasl/scram"
+
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 )
 
 // Login holds the SASL settings. kafkabackend.Config documents the fields.
@@ -100,9 +101,9 @@ func (l *Login) password() (sasl.Mechanism, error) {
 }
 
 func secretIn(what, file string) (string, error) {
-	b, err := os.ReadFile(file)
+	b, err := textfile.Read(file)
 	if err != nil {
 		return "", fmt.Errorf("kafka: read %s: %w", what, err)
 	}
-	return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), nil
+	return strings.TrimSpace(string(b)), nil
 }

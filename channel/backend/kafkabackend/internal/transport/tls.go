@@ -4,7 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
+
+	"github.com/sidestep-dev/sidestep/internal/base/textfile"
 )
 
 // TLSFiles names the PEM files with the trusted CAs, the client certificate and its key. An empty CA selects the system's CAs,
@@ -16,7 +17,7 @@ type TLSFiles struct{ CA, Cert, Key string }
 func (f *TLSFiles) Config() (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CA != "" {
-		pem, err := os.ReadFile(f.CA)
+		pem, err := textfile.Read(f.CA)
 		if err != nil {
 			return nil, fmt.Errorf("kafka: read authorities: %w", err)
 		}
@@ -25,7 +26,7 @@ func (f *TLSFiles) Config() (*tls.Config, error) {
 		}
 	}
 	if f.Cert != "" {
-		cert, err := tls.LoadX509KeyPair(f.Cert, f.Key)
+		cert, err := textfile.KeyPair(f.Cert, f.Key)
 		if err != nil {
 			return nil, fmt.Errorf("kafka: read certificate: %w", err)
 		}

@@ -253,13 +253,14 @@ type endpoint struct {
 	tlsName    string // the name to verify in the certificate when a pod is called directly
 	proxied    bool
 	pool       *pool
-	lane       *lane     // this endpoint's share of the server's concurrency limit
-	firstOfKey *lane     // a separate share for keys (Target.PerKey) with nothing in flight, so busy keys cannot starve them
-	paced      queue     // where this endpoint's events wait for the server's rate limit
-	lean       bool      // plain http, without a proxy
-	filter     bool      // the target is a Knative broker filter; see filterError
-	standard   *standard // net/http transports, for https, proxies and large payloads
-	err        error     // why the URL is unusable
+	list       *listLimit // usually nil
+	lane       *lane      // this endpoint's share of the server's concurrency limit
+	firstOfKey *lane      // a separate share for keys (Target.PerKey) with nothing in flight, so busy keys cannot starve them
+	paced      queue      // where this endpoint's events wait for the server's rate limit
+	lean       bool       // plain http, without a proxy
+	filter     bool       // the target is a Knative broker filter; see filterError
+	standard   *standard  // net/http transports, for https, proxies and large payloads
+	err        error      // why the URL is unusable
 }
 
 // New returns a Client. The caller must Close it.
@@ -357,7 +358,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		}
 		if e.err == nil {
 			e.pool, e.lane = c.poolFor(hostPort(u), t.LimitKey), new(lane)
-			e.firstOfKey = new(lane)
+			e.firstOfKey, e.list = new(lane), c.listLimitOf(&t)
 			if t.Rate > 0 {
 				e.paced = newQueue()
 			}

@@ -84,6 +84,8 @@ type Target struct {
 	// Service ("namespace/name") is set if a Service lists servers besides the URL's host. Only targets that name the Service are spread
 	// over those servers, so that nobody's list can divert the calls that others make to that host.
 	Service string `json:",omitempty"`
+	// LimitOf ("namespace/name") is the Service that MaxInFlight belongs to, if an edit can change that Service's URL.
+	LimitOf string `json:",omitempty"`
 	// PerKey sets separate limits for each value of an event attribute, such as a customer ID. Request.Ticket enforces them.
 	PerKey KeyLimit `json:",omitzero"`
 	// IDPerLink appends part of the callback URL's key to the event's id. It is for targets, such as a JobSink, that ignore an id they have

@@ -28,6 +28,7 @@ func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 	if s.pod != nil {
 		s.pod.End(HealthUnknown)
 	}
+	e.list.leave()
 	if s.outlier && (o == crowded || o == hungUp) {
 		o = keyPaused // use an outcome that does not lower the shared limit, because only this pod is failing
 	}
@@ -49,11 +50,16 @@ func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string
 // enter waits until the server's concurrency limit admits a request. If each pod has its own limit, it also waits for a pod that is
 // below it.
 func (e *endpoint) enter(ctx context.Context, l *lane, w route, path string, free bool) (s slot, err error) {
-	if s.lane, s.waited, err = e.pool.limiter.acquireAt(ctx, l, path, free); err != nil || w.limit == 0 {
+	if s.lane, s.waited, err = e.pool.limiter.acquireAt(ctx, l, path, free); err != nil || w.limit == 0 && e.list == nil {
 		return s, err
 	}
 	since := time.Now()
-	if s.pod, err = w.await(ctx); err != nil {
+	if err = e.list.enter(ctx, int(e.pool.limiter.asked.Load())); err == nil && w.limit > 0 {
+		if s.pod, err = w.await(ctx); err != nil {
+			e.list.leave()
+		}
+	}
+	if err != nil {
 		e.pool.limiter.release(s.lane, since, unclear)
 	}
 	s.waited += cmp.Or(time.Since(since), 1)

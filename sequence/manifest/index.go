@@ -112,6 +112,9 @@ func (s *Set) index(o TableOptions) *index {
 		if len(svc.more) > 0 || local[key] != nil {
 			svc.annotations.Service = key.namespace + "/" + key.name
 		}
+		if svc.annotations.MaxInFlight > 0 {
+			svc.annotations.LimitOf = key.namespace + "/" + key.name
+		}
 		ix.referents[key] = svc.referent(key)
 	}
 	return ix

@@ -26,6 +26,8 @@ type Annotations struct {
 	PerPodIgnored bool
 	// Service is set by the caller, for a Service that lists its own pods. See egress.Target.Service.
 	Service string
+	// LimitOf is set by the caller. See egress.Target.LimitOf.
+	LimitOf string
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
 	// ReadEarly ("true" or "false") says whether the step may start receiving a large event while the previous step is still writing it. If
@@ -82,6 +84,7 @@ func (a *Annotations) CheckTarget() error {
 func (a *Annotations) Apply(t *egress.Target) {
 	if a.LimitBy == "" {
 		a.limit(t)
+		t.LimitOf = a.LimitOf
 	} else {
 		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
 		t.Service = a.Service

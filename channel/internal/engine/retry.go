@@ -33,6 +33,10 @@ const (
 	maxUncountedPause = 10 * time.Second
 )
 
+// handshakeGrace is how long failed TLS handshakes use up no attempts. The server is there and has not seen the event. The time is short,
+// because waiting does not mend a wrong certificate.
+const handshakeGrace = 5 * time.Second
+
 // maxAttempts returns the attempt limit for each destination of s, such as the step itself or its reply address.
 func (at *LegState) maxAttempts(s *flow.Step) int { return s.Policy.Retry + 1 }
 
@@ -197,6 +201,7 @@ func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
 	case isUnrepeatable(s, at.Leg) && (at.maxAttempts(s) == 1 || at.overridesRetry(s)) && NotSent(res):
 		// This at-most-once destination has a single attempt. Do not spend it on a request that was never sent.
+	case errors.Is(res.Err, egress.ErrHandshake) && (at.Tried.UncountedSince.IsZero() || time.Since(at.Tried.UncountedSince) < handshakeGrace):
 	case !res.Busy:
 		return false
 	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), isUnrepeatable(s, at.Leg) && (unanswered(res) || mayBeFromProxy(res)):

@@ -35,6 +35,9 @@ type assigner struct {
 	buffered   int // bytes in the cursors' buffers
 	nextCursor int // round-robin index into cursors
 
+	yielding   bool // no records are assigned: see affinity.go
+	yieldBegan time.Time
+
 	leaving           bool // this process is about to leave the group
 	dirty, committing bool
 	committed         chan struct{} // closed when the commit in flight ends
@@ -350,7 +353,7 @@ func (a *assigner) settle(p recordID) {
 
 // dispatch hands out buffered records for as long as a consumer can accept more.
 func (a *assigner) dispatch() {
-	if a.stage != active || a.leaving || a.buffered == 0 {
+	if a.stage != active || a.leaving || a.yielding || a.buffered == 0 {
 		return
 	}
 	n := len(a.cursors)

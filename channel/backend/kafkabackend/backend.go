@@ -238,7 +238,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 		ps.groups[entry.ID] = g
 	}
 	m := &member{
-		group: g, id: b.ids.Add(1), window: o.Window, buffer: o.Buffer, held: make(map[recordID]*hold),
+		group: g, id: b.ids.Add(1), window: o.Window, buffer: o.Buffer, affinity: o.Affinity, held: make(map[recordID]*hold),
 		readers: make(map[int32]*grantReader), wake: make(chan struct{}, 1), closed: make(chan struct{}),
 	}
 	if err := g.enroll(m); err != nil {

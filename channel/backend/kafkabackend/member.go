@@ -16,6 +16,8 @@ type member struct {
 	window int
 	buffer int
 
+	affinity *backend.Affinity
+
 	held    map[recordID]*hold
 	queue   []*hold // records that Receive has yet to return
 	bytes   int     // total size of the records in queue
@@ -199,6 +201,7 @@ func (m *member) Ack(d *backend.Delivery) error {
 	}
 	delete(m.held, h.recordID)
 	m.group.ack(m, h.recordID)
+	m.acked()
 	return nil
 }
 

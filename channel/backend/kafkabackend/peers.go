@@ -250,6 +250,7 @@ func (ps *peers) announcement() message {
 func (ps *peers) changed(id string, c change) {
 	if g := ps.groups[id]; g != nil {
 		g.change(&c)
+		g.followAffinity()
 	}
 }
 
@@ -265,6 +266,7 @@ func (ps *peers) heard(from string, m *message) {
 func (ps *peers) ownBeatRead() {
 	debtors := make(map[string]string)
 	for id, g := range ps.groups {
+		g.followAffinity()
 		for _, peer := range g.countBeat() {
 			debtors[peer] = id
 		}

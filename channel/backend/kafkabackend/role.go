@@ -26,6 +26,7 @@ type role struct {
 	awaited     map[string]bool // peers that must send msgHello before the assigner may start
 	waited      int             // how long we have waited for those peers, counted in our own heartbeats
 	greeted     bool            // we have sent msgHello to the current leader, which is another process
+	aside       bool            // we leave the group to a preferred process: see affinity.go
 	uncommitted int             // number of retired assigners that have yet to make their final commit
 }
 
@@ -125,7 +126,7 @@ func (r *role) finished() duties {
 // enterOrExit moves this process towards being in the group (wanted=true) or out of it. It returns which message the caller must send for
 // that, if any. A leader needs two steps to leave: it resigns first, and exits after its final commit.
 func (r *role) enterOrExit(wanted bool) duties {
-	switch {
+	switch wanted = wanted && !r.aside; {
 	case wanted && r.status == out:
 		r.status = entering
 		return doEnter

@@ -39,6 +39,8 @@ type order struct {
 	share   share
 	acks    orderedAcks
 
+	handover handover
+
 	ctx  context.Context // canceled when the member ends
 	stop context.CancelFunc
 	done chan struct{}
@@ -129,11 +131,12 @@ func (o *order) run() {
 	defer o.giveUp()
 	poll := min(500*time.Millisecond, o.m.b.config.AckWait/4)
 	for o.ctx.Err() == nil {
-		if o.phase.Load() == waiting && o.share.leavesToOther() {
+		if o.phase.Load() == waiting && o.leavesToOther() {
 			sleep.For(o.ctx, poll)
 			continue
 		}
 		if !o.renew() {
+			o.askForLease()
 			sleep.For(o.ctx, poll)
 			continue
 		}
@@ -141,7 +144,7 @@ func (o *order) run() {
 			sleep.For(o.ctx, poll)
 			continue
 		}
-		if o.share.mayYield() && o.yield() {
+		if o.mayYield() && o.yield() {
 			continue
 		}
 		t := time.NewTimer(o.lease.ttl / 4)

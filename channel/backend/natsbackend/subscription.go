@@ -29,6 +29,8 @@ var (
 
 // member is a backend.Subscription. The members of a group share a consumer.
 type member struct {
+	affinity *backend.Affinity
+
 	b                *Backend
 	entry            entry
 	group            string
@@ -107,9 +109,9 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 		stream:   b.names.shardStream(e.shard),
 		consumer: consumer(e.Incarnation, group),
 		window:   o.Window,
-		buffer:   o.Buffer,
-		signal:   make(chan struct{}, 1),
-		held:     make(map[uint64]*holding),
+		buffer:   o.Buffer, affinity: o.Affinity,
+		signal: make(chan struct{}, 1),
+		held:   make(map[uint64]*holding),
 	}
 	if m.window <= 0 {
 		m.window = defaultWindow

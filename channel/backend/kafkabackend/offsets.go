@@ -175,3 +175,30 @@ func (b *Backend) lagIn(ctx context.Context, l *logEntry, g *groupEntry, all []t
 	}
 	return lag, nil
 }
+
+// unread returns how many of a partition's unacked records this process should have fetched for the group, and has not.
+func (ps *peers) unread(group string, partition int32, end, unacked int64) (n int64) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	g := ps.groups[group]
+	if g == nil {
+		return 0
+	}
+	if !ps.holdsLease() {
+		return unacked
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if a := g.assigner; a != nil {
+		if a.stage != active || int(partition) >= len(a.cursors) {
+			return unacked
+		}
+		return max(0, end-a.cursors[partition].next)
+	}
+	for _, m := range g.members {
+		if r := m.readers[partition]; r != nil {
+			n += int64(len(r.waiting))
+		}
+	}
+	return n
+}

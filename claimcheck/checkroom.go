@@ -270,7 +270,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	}
 	pr := newPayloadReader(src, p.Limit, p.Length, mac, cached)
 	defer pr.close()
-	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace()}
+	pr.late, pr.charge = r.lateFor(&c), charge{usage: &r.usage, namespace: c.Namespace(), patience: patienceIn(ctx)}
 	start := r.now()
 	if err := r.putObject(ctx, storage.stores[storage.current], c.Object, pr); err != nil {
 		return Claim{}, err
@@ -291,7 +291,7 @@ func (r *Checkroom) lateFor(c *Claim) func() bool {
 
 func (r *Checkroom) putObject(ctx context.Context, s Store, name string, from io.Reader) error {
 	err := s.Put(ctx, name, from)
-	if err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) && !errors.As(err, new(*QuotaError)) {
+	if err == nil || errors.Is(err, ErrUnavailable) || errors.Is(err, ErrFull) && !errors.As(err, new(*QuotaError)) && !errors.Is(err, ErrNoRoom) {
 		r.failing.Store(err != nil)
 	}
 	return err

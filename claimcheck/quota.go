@@ -73,6 +73,7 @@ type usage struct {
 	balance  int64            // bytes stored minus bytes deleted by this process
 	added    map[string]int64 // change in balance since the last check, per namespace
 	writing  budget.Usage     // bytes of the puts in flight
+	waiting  budget.Usage     // number of the puts that wait for room
 }
 
 // SetQuota limits the payload bytes of each namespace, while Watch runs. A negative value means no limit. Zero uses the store's free space

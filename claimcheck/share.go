@@ -39,30 +39,40 @@ func (r *Checkroom) FreeFor(namespace string) int64 {
 type charge struct {
 	usage     *usage
 	namespace string
-	bytes     int64 // usage.mu guards bytes and ended
-	ended     bool  // stops the counting, since a store may still read after its Put has returned
+	patience  *patience // nil unless the upload may wait for room
+	bytes     int64     // usage.mu guards bytes and ended
+	ended     bool      // stops the counting, since a store may still read after its Put has returned
 }
 
 // add records that n more bytes were uploaded. The second argument is the number of bytes still to come. If those would take the namespace
-// over its limit, add returns a QuotaError.
+// over its limit, add returns a QuotaError, or waits: see WithPatience.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
+	c.count(n)
 	u.mu.Lock()
-	if !c.ended {
-		c.bytes += n
-		u.writing.Add(c.namespace, n)
-	}
 	left, held := u.shareLeft(c.namespace)
 	alone := u.alone
 	if alone != nil && u.capacity-u.written() < u.free-u.free/quotaStep {
 		u.wakeWatcher()
 	}
 	u.mu.Unlock()
+	if c.patience != nil {
+		return c.keepWithinRoom(n, following)
+	}
 	if alone == nil || following <= left || alone() {
 		return nil
 	}
 	c.end() // give this payload's quota back now, so that a concurrent payload can still fit
 	return &QuotaError{Namespace: c.namespace, Used: held + following, Quota: max(0, held+left)}
+}
+
+func (c *charge) count(n int64) {
+	c.usage.mu.Lock()
+	defer c.usage.mu.Unlock()
+	if !c.ended {
+		c.bytes += n
+		c.usage.writing.Add(c.namespace, n)
+	}
 }
 
 func (c *charge) end() {

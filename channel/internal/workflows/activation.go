@@ -63,6 +63,8 @@ type activation struct {
 	definition string // the definition that a new run starts with
 	fileSpace  int64  // payload store bytes reserved in runfiles.Starts
 
+	rewound []*workflow.File // the files that the run had before it was rewound; see fullstore.go
+
 	leave  leaveCPU // yields the current CPU turn
 	cutOff bool     // the task was cancelled during the current CPU turn
 
@@ -456,6 +458,7 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 		o.Unusable = &egress.Result{Attempts: 1, Err: fault}
 		return o
 	}
+	w.rewindIfFull(fault)
 	o := w.fail(fault)
 	if !w.succeeded && w.At().Event.Type != flow.StoredRunType {
 		// The run has no progress worth saving, so dead-letter its input event. A redrive then starts over, with the latest definition.

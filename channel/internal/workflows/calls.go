@@ -34,6 +34,8 @@ type call struct {
 	replies int          // remaining hops before a chain of events is stopped as an endless loop
 	memory  memoryReservation
 
+	patience time.Duration // how long at least a kept answer waits for room
+
 	// State of a call that may be answered late. See answers.go.
 	mailbox, linkKey join.Key
 	link             waits.LinkURL // zero unless the call carries a link
@@ -133,6 +135,7 @@ func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	if e.Keeps {
 		w.rt.Engine.NoteProducer(w.step.UID)
+		c.patience = w.patience()
 		if err = w.files().Admit(len(w.run.Files())); err != nil {
 			return nil, err
 		}
@@ -281,6 +284,9 @@ func (c *call) endVisit() {
 func (c *call) flow() string { return c.step.Workflow.Targets[c.effect.Target].Channel }
 
 func (c *call) dispatch(ctx context.Context) {
+	if c.keepsAnswer() && c.flow() == "" { // a flow's answer can be fetched again without a second run
+		ctx = claimcheck.WithPatience(ctx, c.patience, c.rt.Timeout(c.step)/2)
+	}
 	switch e := c.effect; {
 	case e.Operation != nil:
 		c.callOperation(ctx)

@@ -193,7 +193,11 @@ func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
 	if w.log == nil && releaseFiles != nil {
-		w.writer.Checkpoint("", releaseFiles)
+		name := ""
+		if w.rewound != nil { // the backend must not drop this dead letter as the duplicate of a letter that needs the files
+			name = "rewound"
+		}
+		w.writer.Checkpoint(name, releaseFiles)
 	}
 	if w.log == nil || !ends && o.Position.Event == nil {
 		return

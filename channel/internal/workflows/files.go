@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
@@ -139,8 +140,11 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 }
 
 // releaseFiles returns a function that deletes a finished run's files, to be called once outcome o is durable. It returns nil if
-// there is nothing to delete. A run that failed keeps its files for its dead letter.
+// there is nothing to delete. A run that failed keeps its files for its dead letter, unless it was rewound.
 func (w *activation) releaseFiles(o *engine.Outcome) func() error {
+	if w.rewound != nil {
+		return w.releaseRewound()
+	}
 	if o.Verdict == engine.Failed && o.Position.Event == nil && w.run != nil && len(w.files().Owned(w.run.Files())) < len(w.run.Files()) {
 		w.SetEvent(w.At().Event.With(event.Attribute{Name: endedAttribute, Value: "true"})) // keeps Runtime.Dropped from deleting files that the run has shared
 	}
@@ -278,6 +282,8 @@ func (c *call) afterFiles() {
 		c.refuse(runfiles.Lost(err))
 	case errors.Is(err, egress.ErrReplyNotStored) && c.effect.Once:
 		c.refuse(workflow.LimitError("the call has succeeded and is not repeatable, but the payload store is full or away, and its answer is lost"))
+	case errors.Is(err, claimcheck.ErrNoRoom):
+		c.refuse(storeFullError())
 	case errors.Is(err, event.ErrPayloadUnavailable) && !errors.Is(err, egress.ErrNoPlace):
 		c.putOff(err)
 	}

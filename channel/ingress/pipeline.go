@@ -26,7 +26,8 @@ type pipeline struct {
 	unconfirmed    []*write
 	bytes, charged int64
 	repeats        int
-	failed         *write // the first write that has failed
+	turn           *backend.Turn // of the last unconfirmed event
+	failed         *write        // the first write that has failed
 }
 
 // write is the storing of one event of a batch.
@@ -52,12 +53,14 @@ func (p *pipeline) send(index int, e *event.Event) {
 	}
 	sent, x := make(chan struct{}), *p.x
 	w := &write{request: x.request, index: index, event: e, done: make(chan struct{})}
-	w.ctx = backend.Pipelined(x.request.Context(), sync.OnceFunc(func() { close(sent) }))
+	ctx, turn := p.turn.Next(x.request.Context())
+	w.ctx, p.turn = backend.Pipelined(ctx, sync.OnceFunc(func() { close(sent) })), turn
 	x.request, p.unconfirmed = w, append(p.unconfirmed, w)
 	go func() {
-		defer close(w.done)
 		w.err = panics.Contain(x.Dispatcher.Logger, func() error { return x.enter(e, p.body, wish{wait: -1}, nil) }, "channel", x.channel.LogName())
 		w.repeat = x.repeat
+		close(w.done)
+		turn.End(w.err)
 	}()
 	select {
 	case <-sent:
@@ -98,5 +101,5 @@ func (p *pipeline) confirm() {
 			p.repeats++
 		}
 	}
-	p.unconfirmed, p.bytes = nil, 0
+	p.unconfirmed, p.bytes, p.turn = nil, 0, nil
 }

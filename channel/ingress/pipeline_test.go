@@ -15,11 +15,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// distant confirms each record after roundTrip. It loses the first write of the record whose data is lose.
+// distant confirms each record after roundTrip. It loses the first write of the record whose data is lose, and all writes for
+// the length of the outage.
 type distant struct {
 	backend.Backend
 	mu     sync.Mutex
 	lose   string
+	outage time.Duration
+	back   time.Time
 	stored []int
 }
 
@@ -28,7 +31,9 @@ const roundTrip = 20 * time.Millisecond
 func (b *distant) Publish(ctx context.Context, _ string, r *backend.Record) (err error) {
 	b.mu.Lock()
 	if n, _ := strconv.Atoi(string(r.Data)); string(r.Data) == b.lose {
-		b.lose, err = "", backend.ErrUnavailable
+		b.lose, b.back, err = "", time.Now().Add(b.outage), backend.ErrUnavailable
+	} else if time.Now().Before(b.back) {
+		err = backend.ErrUnavailable
 	} else {
 		b.stored = append(b.stored, n)
 	}
@@ -42,13 +47,15 @@ func TestBatch_SharesRoundTripsAndKeepsTheOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		ordered          bool
 		lose             string
+		outage           time.Duration
 		keys, roundTrips int
 	}{
 		"unordered":             {keys: 1, roundTrips: 6},
+		"unordered, an outage":  {lose: "150", outage: time.Second, keys: 1, roundTrips: 200},
 		"ordered, a lost write": {ordered: true, lose: "150", keys: 100, roundTrips: 16},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b, to := &distant{lose: c.lose}, aChannel()
+			b, to := &distant{lose: c.lose, outage: c.outage}, aChannel()
 			f := newFixture(t, func(s *setup) {
 				s.bytes, s.wrap = 64<<20, func(inner backend.Backend) backend.Backend { b.Backend = inner; return b }
 			})

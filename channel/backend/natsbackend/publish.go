@@ -185,7 +185,12 @@ func newPublisher(nc *nats.Conn, timeout time.Duration, checkAccepts func(contex
 const doubtAfter = time.Second
 
 // publish sends r and waits for the broker's confirmation.
-func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) error {
+func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) (err error) {
+	turn := backend.TurnOf(ctx)
+	if err := turn.Await(ctx); err != nil {
+		return err
+	}
+	defer func() { turn.Note(err) }()
 	w, _ := pendings.Get().(*pending)
 	defer w.recycle()
 	var headers int

@@ -182,8 +182,10 @@ func (h *horizon) limit(ctx context.Context, now time.Time, left time.Duration) 
 // publishAgain retries storing r until it succeeds, fails permanently, or ctx ends. err is the first attempt's error.
 func (eng *Engine) publishAgain(ctx context.Context, c *flow.Channel, r *backend.Record, err error) error {
 	backoff := sleep.Backoff{First: publishPause, Max: PublishMaxPause}
+	turn := backend.TurnOf(ctx)
+	turn.Note(err)
 	for {
-		if !backoff.Wait(ctx) {
+		if !backoff.Wait(ctx) || turn.Await(ctx) != nil {
 			return err
 		}
 		if err = eng.appendFor(ctx, c, r); err == nil || !backend.Transient(err) {

@@ -38,6 +38,7 @@ type pendingWrite struct {
 	size   int
 	alone  bool   // must be the only record of its batch
 	sent   func() // nil unless the record is pipelined; see backend.Pipelined
+	turn   *backend.Turn
 
 	offset int64
 	time   int64 // the broker's append time, if the topic uses LogAppendTime
@@ -48,6 +49,8 @@ type pendingWrite struct {
 	mu   sync.Mutex
 	gone bool // the caller has stopped waiting
 }
+
+func (w *pendingWrite) isPipelined() bool { return w.sent != nil || w.turn != nil }
 
 // producer sends records to one broker. While produceLanes requests are in flight, records queue up and then share a request.
 type producer struct {
@@ -108,7 +111,7 @@ func (p *producer) work() {
 func (p *producer) take() *produceRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	held := func(w *pendingWrite) bool { return w.sent != nil && p.pipelined != nil }
+	held := func(w *pendingWrite) bool { return w.isPipelined() && p.pipelined != nil }
 	if !slices.ContainsFunc(p.waiting, func(w *pendingWrite) bool { return !held(w) }) {
 		p.lanes--
 		return nil
@@ -144,7 +147,7 @@ func (p *producer) take() *produceRequest {
 			l.batches = append(l.batches, partitionBatch{Partition: w.Partition})
 		}
 		l.batches[i].writes = append(l.batches[i].writes, w)
-		if w.sent != nil {
+		if w.isPipelined() {
 			pipelined = l
 		}
 		if total += takes; w.alone || w.batch != nil {
@@ -170,6 +173,11 @@ func (p *producer) encode(l *produceRequest) {
 		l.buf = append(l.buf, 0, 0, 0, 0) // the batch's size
 		kept := part.writes[:0]
 		for _, w := range part.writes {
+			if !w.turn.IsDue() {
+				w.err = backend.ErrOutOfTurn
+				close(w.done)
+				continue
+			}
 			if !w.take() {
 				continue // the caller has stopped waiting
 			}
@@ -261,6 +269,7 @@ func (p *producer) send(l *produceRequest) {
 func (part *partitionBatch) answer(s produce.ResponsePartition, err error) {
 	for i, w := range part.writes {
 		w.offset, w.time, w.err = s.BaseOffset+int64(i), s.LogAppendTime, err
+		w.turn.Note(err)
 		close(w.done)
 	}
 }
@@ -268,6 +277,7 @@ func (part *partitionBatch) answer(s produce.ResponsePartition, err error) {
 func (p *producer) again(part *partitionBatch) {
 	for _, w := range part.writes {
 		w.alone = true
+		w.turn.Note(backend.ErrTooLarge)
 		w.mu.Lock()
 		gone := w.gone
 		w.mu.Unlock()
@@ -353,7 +363,7 @@ func (p *producer) close() {
 // Produce stores the record of an event, and waits for the confirmation. The record may share a
 // batch with others of its partition.
 func (c *Cluster) Produce(ctx context.Context, to Partition, r *backend.Record) error {
-	return c.write(ctx, &pendingWrite{Partition: to, record: r, size: r.Size() + recordOverhead, sent: backend.OnSent(ctx)})
+	return c.write(ctx, &pendingWrite{Partition: to, record: r, size: r.Size() + recordOverhead, sent: backend.OnSent(ctx), turn: backend.TurnOf(ctx)})
 }
 
 // write sends w to its partition's leader, and waits for the confirmation.
@@ -361,6 +371,12 @@ func (c *Cluster) write(ctx context.Context, w *pendingWrite) error {
 	b, err := c.Leader(ctx, w.Partition)
 	if err != nil {
 		return err
+	}
+	if w.turn != nil {
+		w.turn.Via(w.Partition, b)
+		if err := w.turn.Await(ctx); err != nil {
+			return err
+		}
 	}
 	w.done = make(chan struct{})
 	b.services().producer.add(w)
@@ -371,6 +387,7 @@ func (c *Cluster) write(ctx context.Context, w *pendingWrite) error {
 	case <-w.done:
 		return w.err
 	case <-ctx.Done():
+		w.turn.Note(ctx.Err())
 		w.leave()
 		return ContextError(ctx)
 	case <-c.life.Done():

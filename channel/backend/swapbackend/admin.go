@@ -153,7 +153,7 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	}
 	var sum backend.Lag
 	found := false
-	for _, m := range members {
+	for i, m := range members {
 		lag, err := m.Lag(ctx, log, group)
 		if errors.Is(err, backend.ErrNotFound) {
 			continue // the group was created after the log left this backend
@@ -162,8 +162,8 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 			return backend.Lag{}, err
 		}
 		found = true
-		if len(members) > 1 {
-			lag.Unread = 0 // during a move, records may wait for older records on the other backend
+		if i > 0 && b.Place(log).Ordered {
+			lag.Unread = 0 // during a move, these records wait for older records on the other backend
 		}
 		add(&sum, lag)
 	}

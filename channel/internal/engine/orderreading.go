@@ -47,6 +47,7 @@ type scan struct {
 func (o *order) read(side *runner) error {
 	l := side.keyQueues
 	defer l.scanning.Store(false)
+	defer side.askingSince.Store(0)
 	var at scan
 	var looked time.Time
 	// Keep checking the leadership while the window is full, which can last long. A new leader cannot start until we unsubscribe.
@@ -54,6 +55,7 @@ func (o *order) read(side *runner) error {
 	defer checkTerm.Stop()
 	for {
 		if l.known.Load() && at.left <= 0 {
+			side.askingSince.Store(0)
 			if err := o.awaitDue(side, &at); err != nil {
 				return err
 			}
@@ -71,6 +73,7 @@ func (o *order) read(side *runner) error {
 		case err != nil:
 			return err
 		}
+		side.asks()
 		ctx, cancel := context.WithTimeout(side.session, readPause)
 		rec, err := side.sub.Receive(ctx)
 		cancel()
@@ -84,6 +87,7 @@ func (o *order) read(side *runner) error {
 			}
 			continue
 		}
+		side.askingSince.Store(0)
 		at.left, at.empty = at.left-1, false
 		number, own := l.receive(rec)
 		if !l.known.Load() {

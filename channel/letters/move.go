@@ -17,13 +17,13 @@ import (
 // that is now responsible for it (see flow.Step.Home). Events kept for replay move to the flow's first step.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
-	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce, ByKey: s.Channel.Ordered}, func(_ context.Context, rec *backend.Delivery) error {
+	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce, ByKey: s.Channel.Ordered}, func(moving context.Context, rec *backend.Delivery) error {
 		run, _ := flow.StoredRun(&rec.Record)
 		to, steps, way := s.Home(flow.RecordedSteps(&rec.Record), run.Way)
 		if to == s {
 			return records.ErrStays
 		}
-		return st.moveLetter(l, rec, to, steps, way)
+		return st.moveLetter(moving, l, rec, to, steps, way)
 	})
 	if err != nil && st.Fetching.Err() == nil {
 		st.Logger.Warn("dead letters stay with a step that was removed from its flow", "channel", l.channel, "subscription", s.FullName(), "error", err)
@@ -47,13 +47,13 @@ func (st *Store) moveRetained(s *flow.Step) error {
 		_, _, purpose, _ := backend.ParseSideLog(name)
 		p, _ := parsePart(purpose)
 		p.from = s.Part.Number
-		// One record at a time, so that a replay still sends the oldest first.
-		err = errors.Join(err, st.Sides.Carry(st.Fetching, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
+		// In order, so that a replay still sends the oldest first.
+		err = errors.Join(err, st.Sides.Carry(st.Fetching, name, records.InOrderOf(name), func(moving context.Context, rec *backend.Delivery) error {
 			r, err := st.retainedIn(first.Channel, s, rec)
 			if err != nil {
 				return err
 			}
-			return st.Sides.Publish(st.Working, first, p.purpose(), r)
+			return st.Sides.Publish(st.pipelined(moving), first, p.purpose(), r)
 		}))
 	}
 	return err
@@ -69,7 +69,7 @@ func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Check
 	if err := backend.EnsureSideLog(ctx, b, to); err != nil {
 		return err
 	}
-	return records.Carry(ctx, b, name, group, records.Options{}, func(ctx context.Context, rec *backend.Delivery) error {
+	return records.Carry(ctx, b, name, group, records.InOrderOf(name), func(ctx context.Context, rec *backend.Delivery) error {
 		r := records.Again(rec)
 		if err := payload.Reassign(ctx, room, name, to, r); err != nil {
 			return err
@@ -101,7 +101,7 @@ func (st *Store) retainedIn(c *flow.Channel, s *flow.Step, rec *backend.Delivery
 }
 
 // moveLetter copies a dead letter from l to the dead letter log of another step in the flow.
-func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, steps flow.Steps, way flow.Way) error {
+func (st *Store) moveLetter(moving context.Context, l *letterLog, rec *backend.Delivery, to *flow.Step, steps flow.Steps, way flow.Way) error {
 	letter := st.letterOf(rec, l)
 	if letter.Event == nil {
 		return records.ErrStays
@@ -128,7 +128,7 @@ func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, 
 		flow.Enclose(&r, &answer)
 	}
 	r.Dedup = records.Again(rec).Dedup
-	if err := st.Sides.Publish(st.Working, to, sidelog.DeadLetters, &r); err != nil {
+	if err := st.Sides.Publish(st.pipelined(moving), to, sidelog.DeadLetters, &r); err != nil {
 		return err
 	}
 	st.Stored(to, &r)

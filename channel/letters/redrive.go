@@ -55,8 +55,8 @@ func (n *redriveNumbers) next() uint64 {
 // the rest unchanged, and returns the error. report is called for each letter, never concurrently.
 func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, report func(LetterProgress)) error {
 	all := &clearing{pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven}
-	all.act = func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
-		return st.sendAgain(l, rec, *letter, &c, &all.late)
+	all.act = func(moving context.Context, l *letterLog, rec *backend.Delivery, letter *Letter) error {
+		return st.sendAgain(moving, l, rec, *letter, &c, &all.late)
 	}
 	err := st.clearInnerFirst(ctx, all, c, 0)
 	if all.progress.at.OrderLost {
@@ -67,7 +67,7 @@ func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, repo
 
 // DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
 func (st *Store) DropLetters(ctx context.Context, c LetterChoice, report func(LetterProgress)) error {
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(l *letterLog, _ *backend.Delivery, letter *Letter) error {
+	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(_ context.Context, l *letterLog, _ *backend.Delivery, letter *Letter) error {
 		if engine, ok := st.Engine.(dropper); ok && l.step != nil && letter.Event != nil && !letter.Answered && st.ownsFiles(ctx, l.step, letter.Event) {
 			engine.Dropped(l.step, letter.Event)
 		}
@@ -80,7 +80,7 @@ type clearing struct {
 	choice LetterChoice
 	pace   *pace
 	// act is called for each selected letter. If it succeeds, the letter is removed from its log.
-	act      func(l *letterLog, rec *backend.Delivery, letter *Letter) error
+	act      func(moving context.Context, l *letterLog, rec *backend.Delivery, letter *Letter) error
 	ending   flow.Ending
 	progress progressReporter
 	late     lateBranches // the late branch answers in the log that is being processed
@@ -155,16 +155,16 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 		if !c.pace.wait(ending) {
 			return context.Cause(ending)
 		}
-		return st.clearLetter(c, l, rec)
+		return st.clearLetter(ending, c, l, rec)
 	})
 	return len(o.Only), err
 }
 
 // clearLetter processes one letter. It returns records.ErrStays if a failure concerns only this letter. Any other error aborts
 // the whole operation.
-func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) error {
+func (st *Store) clearLetter(moving context.Context, c *clearing, l *letterLog, rec *backend.Delivery) error {
 	letter, began := st.letterOf(rec, l), time.Now()
-	err := c.act(l, rec, &letter)
+	err := c.act(moving, l, rec, &letter)
 	switch {
 	case err == nil:
 		st.kept.taken(l.name, int64(rec.Size()))
@@ -245,7 +245,7 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 var errStays = errors.New("it stays among the dead letters")
 
 // sendAgain publishes a dead letter to its subscription's redrive log.
-func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice, late *lateBranches) (err error) {
+func (st *Store) sendAgain(moving context.Context, l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice, late *lateBranches) (err error) {
 	switch {
 	case late.joined[rec.Position()]:
 		return nil
@@ -293,7 +293,7 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if engine, ok := st.Engine.(queuer); ok {
 		purpose = engine.QueueRedriven(l.step, &r, st.redriven.next())
 	}
-	if err = st.publish(l.step, purpose, &r); err != nil {
+	if err = st.publish(st.pipelined(moving), l.step, purpose, &r); err != nil {
 		undo()
 	}
 	for _, at := range added {
@@ -326,13 +326,18 @@ const (
 
 // enterAgain publishes a record to a step's redrive log, bypassing the channel's log.
 func (st *Store) enterAgain(s *flow.Step, r *backend.Record) error {
-	return st.publish(s, sidelog.Redriven, r)
+	return st.publish(st.Working, s, sidelog.Redriven, r)
 }
 
-func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error {
+// pipelined returns the context for publishing a record that records.Carry moves. The write outlasts the move's own context.
+func (st *Store) pipelined(moving context.Context) context.Context {
+	return backend.Pipelined(st.Working, backend.OnSent(moving))
+}
+
+func (st *Store) publish(ctx context.Context, s *flow.Step, purpose string, r *backend.Record) error {
 	for end := time.Now().Add(storeHorizon); ; {
-		err := st.Sides.Publish(st.Working, s, purpose, r)
-		if !backend.Transient(err) || time.Now().After(end) || !sleep.For(st.Working, storePause) {
+		err := st.Sides.Publish(ctx, s, purpose, r)
+		if !backend.Transient(err) || time.Now().After(end) || !sleep.For(ctx, storePause) {
 			return err
 		}
 	}

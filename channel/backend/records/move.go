@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -11,8 +12,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// MoveAtOnce is how many records of a log are moved concurrently. An ordered log is moved one record at a time.
+// MoveAtOnce is how many records of a log are moved concurrently.
 const MoveAtOnce = 64
+
+// InOrderOf returns the Options that keep as much of a log's order as its readers need.
+func InOrderOf(log string) Options {
+	_, _, purpose, _ := backend.ParseSideLog(log)
+	isJournal := strings.HasSuffix(purpose, backend.OrderedSuffix) && !strings.HasPrefix(purpose, "retry-")
+	if isJournal || purpose == backend.RetainedPrefix+"history" || purpose == backend.RetainedPrefix+"lifecycle" {
+		return Options{} // these logs need their whole order, even after a failed write
+	}
+	return Options{AtOnce: MoveAtOnce, InOrder: true, ByKey: true}
+}
 
 // Group identifies a consumer group of a log, together with the group's side logs.
 type Group struct {
@@ -70,8 +81,10 @@ func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string, growing bool) error {
 	o := Options{AtOnce: MoveAtOnce}
 	if from.Ordered {
-		o.AtOnce = 1
+		o = InOrderOf(from.Log)
 	}
+	var received atomic.Pointer[time.Time]
+	received.Store(new(time.Now()))
 	for {
 		lag, err := b.Lag(ctx, from.Log, from.Name)
 		if err != nil || lag.Records == 0 {
@@ -88,10 +101,14 @@ func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string
 		if !end.IsZero() && lag.Oldest.After(end) {
 			return nil
 		}
+		if lag.Unread > 0 && time.Since(*received.Load()) >= stallAfter {
+			return stalled(from.Log)
+		}
 		var all errgroup.Group
 		for i := range max(from.Partitions, 1) {
 			all.Go(func() error {
 				return Carry(ctx, b, backend.Partition(from.Log, i), from.Name, o, func(ctx context.Context, d *backend.Delivery) error {
+					received.Store(new(time.Now()))
 					if !end.IsZero() && d.Stored.After(end) {
 						return nil
 					}

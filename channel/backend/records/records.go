@@ -91,7 +91,10 @@ type Options struct {
 	Most int64 // maximum number of records; 0 means no limit
 	// AtOnce is how many records are moved concurrently. With 0 they are moved one at a time, in order.
 	AtOnce int
-	// ByKey moves records that have a Key one at a time, regardless of AtOnce. Set it for an Ordered log.
+	// InOrder starts a record's move only when the previous record is sent: see backend.Pipelined. If the store function does not publish
+	// with its context, the records are moved one at a time.
+	InOrder bool
+	// ByKey is InOrder for the records that have a Key, and moves the records of one key one at a time. Set it for an Ordered log.
 	ByKey bool
 	// Time limits how long Carry receives records. Records already received are still moved. 0 means no limit.
 	Time time.Duration
@@ -110,7 +113,13 @@ const (
 	receiveTimeout = 10 * time.Second
 	// pollInterval is how often a waiting Carry checks whether the log still has unacked records.
 	pollInterval = time.Second
+	// stallAfter is how long a move may get no record, although its log has unread records.
+	stallAfter = time.Minute
 )
+
+func stalled(log string) error {
+	return fmt.Errorf("stalled: log %s has records to move, but its backend has handed out none for a minute; check the backend's servers and limits", log)
+}
 
 // Carry receives a group's unacked records and calls store with each. A record is acked if store returns nil, and otherwise
 // returns to the group.
@@ -126,7 +135,10 @@ func Carry(
 
 // Carrier moves the records of one group in several calls, each limited by Options.Time. It stays subscribed between the calls,
 // because a broker may need longer than one call to serve a new member. The zero value is ready for use.
-type Carrier struct{ member backend.Subscription }
+type Carrier struct {
+	member   backend.Subscription
+	received time.Time // when the member last got a record, or subscribed
+}
 
 // IsOpen reports whether the last Carry ran out of time and is still subscribed. If so, call Carry again, or Close.
 func (c *Carrier) IsOpen() bool { return c.member != nil }
@@ -170,7 +182,7 @@ func (c *Carrier) Carry(
 		if err != nil {
 			return ignoreGone(err)
 		}
-		c.member = member
+		c.member, c.received = member, time.Now()
 	}
 	s := c.member
 
@@ -181,17 +193,18 @@ func (c *Carrier) Carry(
 		receiving, cancel = context.WithTimeout(ending, o.Time)
 	}
 	defer cancel()
-	var failed error
-	for left > 0 && failed == nil {
+	inOrder := pipeline{moves: carried}
+	for left > 0 {
 		var d *backend.Delivery
 		if d, err = next(receiving, b, log, group, s); d == nil {
 			break
 		}
+		c.received = time.Now()
 		if o.Only != nil && !o.Only[d.Position()] {
 			continue
 		}
 		left--
-		carry := func() error {
+		carry := func(ending context.Context) error {
 			if ending.Err() != nil {
 				return nil // cancelled while the record waited for a free slot
 			}
@@ -204,19 +217,24 @@ func (c *Carrier) Carry(
 			}
 			return err
 		}
-		if o.ByKey && d.Key != "" {
-			failed = carry()
-		} else {
-			carried.Go(carry)
+		switch {
+		case o.ByKey && d.Key != "":
+			inOrder.send(ending, d.Key, carry)
+		case o.InOrder:
+			inOrder.send(ending, "", carry)
+		default:
+			carried.Go(func() error { return carry(ending) })
 		}
 	}
 	timeIsUp := receiving.Err() != nil
-	if failed = cmp.Or(carried.Wait(), failed); failed != nil {
+	if failed := carried.Wait(); failed != nil {
 		return failed
 	}
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
+	case timeIsUp && lag.Unread > 0 && time.Since(c.received) >= stallAfter:
+		return stalled(log)
 	case timeIsUp:
 		goesOn = true
 		return nil

@@ -187,10 +187,10 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 
 // carryOne moves records from an old backend to the named side log. It stops after carryTime, and returns how many records remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
-	o := records.Options{Time: carryTime}
-	// By default we copy one record at a time, because readers of a side log expect the oldest or first due record to come first. A side
+	// By default we copy in order, because readers of a side log expect the oldest or first due record to come first. A side
 	// log with OrderedSuffix needs less: only records with the same key must stay in order. So its keyless records are copied concurrently.
-	if strings.HasSuffix(side, backend.OrderedSuffix) {
+	o := records.InOrderOf(side)
+	if o.Time = carryTime; strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}
 	carrier := b.carriers.take(from)
@@ -201,7 +201,10 @@ func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, 
 			err = errors.Join(err, carrier.Close())
 		}
 	}()
-	err = carrier.Carry(ctx, m, from.log, from.group, o, func(_ context.Context, d *backend.Delivery) error {
+	err = carrier.Carry(ctx, m, from.log, from.group, o, func(moving context.Context, d *backend.Delivery) error {
+		if o.InOrder {
+			return b.store(backend.Pipelined(ctx, backend.OnSent(moving)), side, d)
+		}
 		return b.store(ctx, side, d)
 	})
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 const (
 	extraPatience = 2 * time.Minute
 	roomPoll      = 250 * time.Millisecond
-	// A store may need 1/overheadShare more than a payload's size.
-	overheadShare = 64
+	// The free space is known only roughly, so such payloads leave 1/marginShare of the store free, up to maxMargin.
+	marginShare = 32
+	maxMargin   = 16 << 20
 )
 
 // ErrNoRoom means that a payload has waited for room in vain. It wraps ErrFull.
@@ -80,7 +81,7 @@ func (c *charge) fits(following int64) bool {
 	u := c.usage
 	u.mu.Lock()
 	share, _ := u.shareLeft(c.namespace)
-	alone, free := u.alone, u.capacity-u.written()-(c.bytes+following)/overheadShare
+	alone, free := u.alone, u.capacity-u.written()-u.margin
 	u.mu.Unlock()
 	return alone == nil || following <= free && (following <= share || alone())
 }

@@ -70,6 +70,7 @@ type usage struct {
 	// off.
 	alone    func() bool
 	capacity int64            // the store is full when written() reaches this value
+	margin   int64            // bytes that waiting payloads leave free
 	balance  int64            // bytes stored minus bytes deleted by this process
 	added    map[string]int64 // change in balance since the last check, per namespace
 	writing  budget.Usage     // bytes of the puts in flight
@@ -196,7 +197,8 @@ func (r *Checkroom) refreshUsage(ctx context.Context, alone func() bool) error {
 	alone = sync.OnceValue(alone) // evaluate this callback at most once per refresh, because it may scan every channel
 	u.mu.Lock()
 	if u.alone = nil; limit >= 0 && free < math.MaxInt64/2 {
-		u.alone, u.capacity = alone, free+written
+		u.alone, u.capacity = alone, free+min(written, u.written()) // a payload that was deleted meanwhile must not count as free twice
+		u.margin = min((used+free)/marginShare, maxMargin)
 	}
 	u.mu.Unlock()
 	if limit == 0 {

@@ -3,10 +3,13 @@ package engine
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -66,29 +69,69 @@ func (h *heartbeat) run(ctx context.Context, store *claimcheck.Checkroom) {
 	}
 }
 
+// holderWatch follows the heartbeats that list one token.
+type holderWatch struct {
+	watcher        *sender
+	process, token string
+	last           []byte
+	alive          time.Time
+}
+
+// isGone reports whether the token's holder has released the token, or has died.
+func (w *holderWatch) isGone(ctx context.Context) bool {
+	s := w.watcher.r.eng.intents
+	if w.process == s.heartbeat.process {
+		holder, held := s.heartbeat.held.Load(w.token)
+		return !held || holder == w.watcher
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
+	defer cancel()
+	beat, err := s.store.GlobalNote(ctx, heartbeatNote(w.process))
+	// While the store is away no heartbeat can arrive, so that time does not count.
+	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) || !bytes.Equal(beat, w.last) && bytes.Contains(beat, []byte(w.token[:listedToken])) {
+		w.alive = time.Now()
+	}
+	w.last = beat
+	return time.Since(w.alive) >= heartbeatTimeout
+}
+
+// Announce lists the task in its process's heartbeats until "end" is called. Another task can pass the name to AwaitGone.
+func (t TaskWriter) Announce() (name string, end func()) {
+	s, token := t.t.r.eng.intents, rand.Text()
+	if s == nil {
+		return "", func() {}
+	}
+	s.heartbeat.hold(token, &t.t.sender)
+	return s.heartbeat.process + " " + token, func() { s.heartbeat.release(token) }
+}
+
+// AwaitGone waits until an announced task has ended or died, or has overrun the timeout of s by far. It fails if this process stops.
+func (t TaskWriter) AwaitGone(s *flow.Step, name string) (waited bool, _ error) {
+	r, began := t.t.r, time.Now()
+	w := holderWatch{watcher: &t.t.sender, alive: began}
+	if w.process, w.token, _ = strings.Cut(name, " "); r.eng.intents == nil || len(w.token) < listedToken {
+		return false, nil
+	}
+	for ; !w.isGone(r.work) && time.Since(began) < r.eng.Timeout(s)+maxUncounted; waited = true {
+		if !sleep.For(r.fetch, heartbeatInterval/2) {
+			return true, flow.ErrStopped
+		}
+	}
+	return waited, nil
+}
+
 // awaitHolder waits while another task works on the intent "first", which i has found in the store. It returns ErrCopyFinished or
 // errIntentCutOff if the call has ended so, and errCopyInFlight if the caller should try again later.
 func (i *Intent) awaitHolder(ctx context.Context, first *intentNote) error {
 	r, s := i.sender.r, i.sender.r.eng.intents
-	var last []byte
+	holder := holderWatch{watcher: i.sender, process: first.Process, token: first.Token, alive: time.Now()}
 	// The wait is bounded, because two copies of a workflow run may each wait for the other's call.
-	for began, alive := time.Now(), time.Now(); ; {
-		holder, held := s.heartbeat.held.Load(first.Token)
-		dead := !held || holder == i.sender
-		if first.Process != s.heartbeat.process {
-			reading, cancel := context.WithTimeout(ctx, noteTimeout)
-			beat, err := s.store.GlobalNote(reading, heartbeatNote(first.Process))
-			cancel()
-			// While the store is away no heartbeat can arrive, so that time does not count.
-			if err != nil && !errors.Is(err, claimcheck.ErrNotFound) || !bytes.Equal(beat, last) && bytes.Contains(beat, []byte(first.Token[:listedToken])) {
-				alive = time.Now()
-			}
-			last, dead = beat, time.Since(alive) >= heartbeatTimeout
-		}
+	for began := time.Now(); ; {
+		dead := holder.isGone(ctx)
 		// Read the intent after the heartbeat, because its holder finishes the intent before it stops listing it.
 		switch now, err := s.read(ctx, i.note.intentName); {
 		case err != nil:
-			began, alive = time.Now(), time.Now()
+			began, holder.alive = time.Now(), time.Now()
 		case now == nil || now.Token != first.Token:
 			return errCopyInFlight
 		case now.Finished && now.Route == i.note.Route:

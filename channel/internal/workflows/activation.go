@@ -126,6 +126,7 @@ func (w *activation) work() (o engine.Outcome) {
 	}
 	w.computer = *memory.forRun
 	defer func() { memory.keep(o.Answer, o.Position.Event) }()
+	defer w.withdrawCaller()
 	defer w.endCalls()
 	defer w.enqueue(nil, false)
 	defer func() { w.closeMailbox(o.Verdict == engine.MustDetour) }()
@@ -297,6 +298,7 @@ func (w *activation) turn() engine.Outcome {
 		w.finishCall(<-w.results)
 		return engine.Outcome{}
 	}
+	w.announceCaller(ready)
 	if o := w.commit(); o.Verdict != engine.Undecided {
 		return o
 	}

@@ -31,6 +31,7 @@ type logged struct {
 	chain calllog.Chain
 	// committed is set after the first write to the call log. overtaken is set if another copy of the run wrote first and took over.
 	committed, overtaken bool
+	endAnnouncement      func() // set by announceCaller
 }
 
 // loggedTask is the call log state that a task keeps across reloads of its run.
@@ -39,6 +40,7 @@ type loggedTask struct {
 	recovering      bool      // the run may have executed before, so its call log must be replayed
 	firstActivation int64     // callLog.activations when the task began
 	losses          int       // how often another task has taken over the run from this task
+	awaitedCaller   string    // the noteCaller that this task has waited for
 	twinsUntil      time.Time // latest time at which a duplicate of the run may wake
 }
 
@@ -50,6 +52,7 @@ const (
 	noteMoved             // a migration, encoded as a tapedMove
 	noteStep              // a history step, encoded by Page.Tape
 	noteSignal            // the run took a signal while it executed
+	noteCaller            // the task that makes the next unrepeatable calls; see livecaller.go
 )
 
 // endedAttribute is set on the state that a run was loaded from, if the run ends without saving a newer one. If that state is dead-lettered

@@ -52,6 +52,9 @@ func (w *activation) recover() engine.Outcome {
 	if err == nil {
 		err = r.replayGathered()
 	}
+	if err == nil {
+		err = r.awaitCaller()
+	}
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable):
 		return w.afterLogError(calllog.ErrOvertaken) // restart the activation, which then waits for the payload store
@@ -104,6 +107,7 @@ type replay struct {
 	writes   int
 	gathered []byte // call log data that was read but not yet replayed
 	left     byte   // how the replayed activation ended: noteLeft, noteParked, or 0 for neither
+	caller   string // the latest noteCaller
 	failure  error
 }
 
@@ -174,6 +178,8 @@ func (r *replay) noted(kind byte, text []byte) {
 	case noteLink:
 		key, _ := join.ParseKey(string(text))
 		r.links, r.succeeded = r.links.With(key), true
+	case noteCaller:
+		r.caller = string(text)
 	case noteSignal:
 		r.succeeded = true
 	case noteMoved:

@@ -127,6 +127,8 @@ type TaskWriter interface {
 	AwaitRecord() bool
 	Checkpoint(name string, mark func() error)
 	Payloads() *payload.Tracker
+	Announce() (name string, end func())
+	AwaitGone(s *flow.Step, name string) (waited bool, _ error)
 	Intent(s *flow.Step, key string, number int) *engine.Intent
 	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
 }

@@ -46,6 +46,9 @@ func (w *work) traps(ctx context.Context) {
 			if s.RetryInherited {
 				add(trap.RetryInherited, trap.RetryInheritedText(s.Name))
 			}
+			for _, text := range w.ignoredJobSinks(ctx, s) {
+				add(trap.AnnotationIgnored, text)
+			}
 			if s.IgnoredAnnotations != "" {
 				add(trap.AnnotationIgnored, s.IgnoredAnnotations)
 			}

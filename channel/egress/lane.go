@@ -24,6 +24,8 @@ type lane struct {
 	heard    time.Time     // time of the last answer, or when attempts began to wait
 	took     time.Duration // how long the last answer took
 	usual    time.Duration // how long an answer takes when the server is not overloaded
+	resumed  bool          // the path was idle, and has not answered since
+	unqueued time.Time     // when the last quickly answered attempt began
 
 	stalled bool          // the path's attempts seem to hang; see stalls.go
 	silent  time.Duration // how long findStalls has seen no answer on this lane
@@ -167,7 +169,17 @@ func (g *limiter) alone(l *lane) bool { return g.last == l && time.Since(g.mixed
 
 // answered updates a URL path's latency and concurrency limit after a response. It reports whether the latency was normal.
 func (l *lane) answered(now time.Time, took time.Duration) (quick bool) {
+	// The first answer of a burst has queued behind no other. If it is slow, the events have become longer, and the server is not full.
+	if l.resumed && l.waiting.Len() > 0 {
+		l.usual = took
+	}
+	l.resumed = false
 	quick = took < 2*l.usual || l.usual == 0
+	if began := now.Add(-took); quick {
+		l.unqueued = began
+	} else {
+		quick = began.Before(l.unqueued) // a later attempt met no queue, so this event was only long
+	}
 	if took < l.usual || l.usual == 0 {
 		l.usual = took
 	} else {

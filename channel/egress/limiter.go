@@ -110,6 +110,7 @@ func (g *limiter) enter(ctx context.Context, l *lane, free bool) (waited time.Du
 		}
 		g.last = l
 	}
+	l.resumed = l.resumed || l.active+l.waiting.Len() == 0
 	switch {
 	case free && g.active < g.maxActive:
 		g.count(l, 1)

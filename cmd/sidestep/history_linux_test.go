@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -33,6 +34,7 @@ document:
   metadata:
     sidestep.dev/broker: news
     sidestep.dev/channel: {deduplicate: 1h, history: %[2]s}
+    sidestep.dev/targets: {leaf: {ref: {apiVersion: flows.knative.dev/v1, kind: Sequence, name: leaf}}}
     sidestep.dev/labels: {way: '${ .do }'}
 do:
   - charge:
@@ -67,6 +69,16 @@ do:
       metadata: {sidestep.dev/parallel: 8}
       for: {in: '[range(60) | if . == 27 then "broken" else "print" end]'}
       do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
+  - leaves:
+      if: .do == "leaves"
+      metadata: {sidestep.dev/parallel: 64}
+      for: {in: '[range(64)]'}
+      do: [{read: {call: event, with: {target: leaf, event: {type: leaf, data: '${ "\(.do) \($index)" }'}}}}]
+---
+apiVersion: flows.knative.dev/v1
+kind: Sequence
+metadata: {name: leaf}
+spec: {steps: [{uri: %[1]s/ocr}]}
 ---
 document: {dsl: '1.0.3', namespace: default, name: page, version: '1.0.0'}
 do: [{ocr: {call: http, with: {method: post, endpoint: '%[1]s/{path}'}}}]
@@ -86,6 +98,10 @@ func openShop(t *testing.T, history string) (w *session, restart func()) {
 		switch r.URL.Path {
 		case "/broken":
 			w.WriteHeader(http.StatusInternalServerError)
+		case "/ocr":
+			if body, _ := io.ReadAll(r.Body); regexp.MustCompile(`6[123]`).Match(body) {
+				http.Error(w, "smudged "+string(body), http.StatusUnprocessableEntity)
+			}
 		case "/charge":
 			if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), "hang") {
 				select {
@@ -224,11 +240,39 @@ func TestWhyNamesTheFailedRoundFirst(t *testing.T) {
 	w.until(" 0  unfinished\n 2  dead", "runs --count")
 	for range 2 {
 		w.tells("why split", "of order\n  round    pages[27]\n  item     \"broken\"", "the inner run of pages[27] is a dead letter", "rounds went well", "!is completed")
-		out, err := exec.Command(w.sidestep, "why", "split", "--address", w.admin).Output()
-		if err != nil || strings.Count(string(out), "\n") > 40 {
-			t.Errorf("want at most 40 lines, got %v and\n%s", err, out)
-		}
+		w.whyIsShort("split", "split is a dead letter", "dead redrive --id split")
 		restart()
+	}
+}
+
+// whyIsShort checks that "why" fits 40 lines, has the given beginning, and offers only the given command.
+func (w *session) whyIsShort(id, begins, command string) {
+	w.t.Helper()
+	out, err := exec.Command(w.sidestep, "why", id, "--address", w.admin).Output()
+	text := string(out)
+	if err != nil || strings.Count(text, "\n") > 40 || !strings.HasPrefix(text, begins) ||
+		!strings.Contains(text, command) || strings.Count(text, "sidestep ") != strings.Count(text, command) {
+		w.t.Errorf("want at most 40 lines that begin with %q and offer only %q, got %v and\n%.4000s", begins, command, err, out)
+	}
+}
+
+func TestWhyPutsARunBeforeItsInnerRunsWithAndWithoutHistory(t *testing.T) {
+	for _, history := range []string{"{}", "{keep: 0s}"} {
+		w, restart := openShop(t, history)
+		w.tells("pause leaf", "is paused")
+		w.order("leaves", http.StatusAccepted)
+		w.until("each of 64 inner runs is waiting", "why leaves")
+		w.until("when it goes on by itself, in 36", "why leaves")
+		w.whyIsShort("leaves", "leaves is waiting", "resume default/leaf")
+		w.tells("resume leaf")
+		for range 2 {
+			for _, text := range []string{"dead redrive --id leaves", `smudged "leaves 61"`, `smudged "leaves 62"`, `smudged "leaves 63"`} {
+				w.until(text, "why leaves")
+			}
+			w.tells("why leaves", "!is completed")
+			w.whyIsShort("leaves", "leaves is a dead letter at task leaves/read", "dead redrive --id leaves")
+			restart()
+		}
 	}
 }
 

@@ -15,6 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
+// IsInner reports whether a workflow has started the run, and wants its answer.
+func (r *StoredRun) IsInner() bool { return r.context.Caller.Workflow }
+
 // storedRun describes rec and why it is waiting. It returns false if rec does not represent a run, or if no step will receive it.
 func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) {
 	entered, _, _ := flow.Disclose(&rec.Record)

@@ -33,6 +33,8 @@ type Hop struct {
 	RunSource string `json:"runSource,omitempty"`
 	// WorkflowID is the run's $workflow.id, if the step is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
+	// Inner is set if a workflow has called this flow for its answer.
+	Inner bool `json:"inner,omitempty"`
 	// Trace is the ID of the trace that the event travels with, "" if there is none.
 	Trace string `json:"trace,omitempty"`
 	// Bytes is the size of the data. Reference is set if the data was passed by reference rather than inline.
@@ -176,6 +178,8 @@ type Seen struct {
 	// Searched is set if the search for the id also covered the events in storage. Stored lists the events found only there.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
+	// InnerRuns sums up the unfinished inner runs that are folded, or were found only in storage.
+	InnerRuns []Now `json:"innerRuns,omitempty"`
 	// Older is the EventChoice.Before value for the next page, or nil on the last page.
 	Older *time.Time `json:"older,omitempty"`
 	// These fields are set only if the history database was queried. See Recorded for their meaning.
@@ -195,7 +199,7 @@ type Event struct {
 	Now []Now `json:"now,omitempty"`
 	// Run is set if the hops are from history.
 	Run *ToldRun `json:"run,omitempty"`
-	// Folded is set for a run of which many rounds went well. Inner is set if a round of another run has started this one.
+	// Folded is set for a run of which many rounds went well. Inner is set if another run has started this run.
 	Folded *Folded `json:"folded,omitempty"`
 	Inner  *Inner  `json:"inner,omitempty"`
 }
@@ -206,7 +210,7 @@ type Folded struct {
 	Text string `json:"text"`
 }
 
-// Inner says which run (its history.Key.Run) has started an inner run, and if known, in which round and with which event.
+// Inner says, as far as known, which run (its history.Key.Run) has started an inner run, in which round and with which event.
 type Inner struct {
 	Of    string `json:"of"`
 	Round string `json:"round,omitempty"`

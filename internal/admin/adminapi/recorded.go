@@ -51,6 +51,8 @@ type RecordedRun struct {
 	NextEntries string `json:"nextEntries,omitempty"`
 	// StartedBy is the history.Step.Sent of the call that started this run, if the response has that call.
 	StartedBy string `json:"startedBy,omitempty"`
+	// Inner is set if another run of the response has called this run.
+	Inner bool `json:"inner,omitempty"`
 	// Whole keeps the timeline from being shortened. A client sets it after reading all pages of entries.
 	Whole bool `json:"-"`
 	// Tasks lists the tasks of the last definition that a workflow run followed.

@@ -35,6 +35,9 @@ type Run struct {
 	// Reason is why the run is waiting, one of RunReasons. Because describes its last failure.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
+	// Answer is the beginning of the response that made the run a dead letter. Inner is as in Hop.
+	Answer string `json:"answer,omitempty"`
+	Inner  bool   `json:"inner,omitempty"`
 	// StepRemoved is set if the run is a dead letter, and the step that failed is no longer in the flow.
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// NewerVersion is set if the run needs a newer version of its flow than the queried process has.
@@ -119,7 +122,7 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 
 // OfRuns turns a query for events into a query for their runs. It keeps only the namespace, flow, channel, id and source.
 func (c Choice) OfRuns() Choice {
-	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: DefaultLimit}
+	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: MaxListed}
 }
 
 // RunKeeper finds, cancels and migrates runs. A method can set the HTTP status of the response by returning an *Error.

@@ -157,12 +157,8 @@ func (a *app) draw(e *adminapi.Event) string {
 		came += ", " + terminal.Size(h.Bytes)
 	}
 	about := fmt.Sprintf("%s, type %s, from %s", came, terminal.Text(h.Type), terminal.Text(h.Source))
-	folded := e.Folded
-	if folded != nil {
-		folded = &adminapi.Folded{Hops: slices.Concat(folded.Hops, e.UnderWay), Text: folded.Text}
-	}
 	text := a.drawer().Draw(&timeline.Journey{
-		Title: id, About: s.Cut(about, s.Width-4-terminal.Columns(id)), Hops: slices.Concat(e.Hops, e.UnderWay), Recorded: e.Run != nil, Folded: folded,
+		Title: id, About: s.Cut(about, s.Width-4-terminal.Columns(id)), Hops: slices.Concat(e.Hops, e.UnderWay), Recorded: e.Run != nil, Folded: e.Folded,
 	})
 	if e.Cut && !slices.ContainsFunc(e.Hops, func(h adminapi.Hop) bool { return h.Omitted > 0 }) {
 		text += "  ... and more hops than are shown\n"

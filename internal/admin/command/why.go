@@ -38,7 +38,7 @@ func (a *app) whyCommand() *cobra.Command {
 	}
 	c.Flags().StringVar(&source, "source", "", "the event's source, if several have its id")
 	c.Flags().BoolVar(&data, "data", false, "add what the run and its calls got and gave, if history keeps that")
-	c.Flags().BoolVar(&all, "all", false, "show all calls and rounds of a long run in history")
+	c.Flags().BoolVar(&all, "all", false, "show all calls, rounds and inner runs of a long run")
 	return c
 }
 
@@ -78,17 +78,20 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 		if err := a.printNow(named(e.Now), e); err != nil {
 			return err
 		}
-		if (e.Cut || e.Folded != nil) && e.Run != nil && !all && !a.asJSON() {
+		if (e.Cut && e.Run != nil || e.Folded != nil) && !all && !a.asJSON() {
 			a.screen.Printf("\n--all shows every call.\n")
 		}
 		if data {
 			a.printData(e)
 		}
-		if err := a.printInner(e, seen.Events, data); err != nil {
+		if e.Run == nil {
+			continue
+		}
+		if err := a.printInner(e.Run.Run, seen.Events, data); err != nil {
 			return err
 		}
 	}
-	if err := a.printNow(last, nil); err != nil {
+	if err := errors.Join(a.printInner("", seen.Events, data), a.printInnerLines(seen.InnerRuns), a.printNow(last, nil)); err != nil {
 		return err
 	}
 	if err := a.printRepeats(id, repeats, len(repeats) == len(seen.Events)+len(seen.Stored)); err != nil {
@@ -222,7 +225,7 @@ func (a *app) command(n *adminapi.Now) string {
 		where = words(n.Flow)
 	}
 	switch {
-	case n.Letter != "":
+	case n.Letter != "" && !n.Covered:
 		return a.redriveHint(n.Letter, n.StepRemoved)
 	case n.Wait != "":
 		return a.next("joins release " + where + " --id " + words(n.Wait))
@@ -244,7 +247,7 @@ func (a *app) redriveHint(id string, stepRemoved bool) string {
 func (a *app) headline(n *adminapi.Now) string {
 	s := a.screen
 	state, rest, paint := a.inWords(n)
-	line := a.uncut(s.Cut(terminal.Text(n.ID), s.Width/2)+" is "+state+rest, 0)
+	line := a.uncut(s.Cut(terminal.Text(cmp.Or(n.Name, n.ID)), s.Width/2)+" is "+state+rest, 0)
 	return strings.Replace(line, " "+state, " "+paint(state), 1)
 }
 

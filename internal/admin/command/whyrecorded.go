@@ -36,6 +36,7 @@ func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all 
 		}
 	}
 	timeline.WithRecorded(&seen, &recorded)
+	timeline.NestInner(&seen, all || u.asJSON())
 	return seen, nil
 }
 
@@ -74,29 +75,43 @@ func addFailedItems(ctx context.Context, f *Fleet, c adminapi.Choice, seen *admi
 	return failed
 }
 
-// printInner prints the runs that the rounds of outer have started, each under its round's name.
-func (a *app) printInner(outer *adminapi.Event, all []adminapi.Event, data bool) error {
+// printInner prints the inner runs that are not folded, and whose Inner.Of is the given run.
+func (a *app) printInner(run string, all []adminapi.Event, data bool) error {
 	for i := range all {
 		e := &all[i]
-		if a.asJSON() || outer.Run == nil || e.Inner == nil || e.Inner.Of != outer.Run.Run || e.Inner.Folded {
+		if a.asJSON() || e.Inner == nil || e.Inner.Of != run || e.Inner.Folded {
 			continue
 		}
-		now := slices.Clone(e.Now)
-		covered := e.Hops[0].Namespace == outer.Run.Namespace && slices.ContainsFunc(outer.Now, func(n adminapi.Now) bool { return n.Letter != "" })
-		for k := range now {
-			if now[k].ID = "the inner run of " + cmp.Or(e.Inner.Round, "a round"); covered {
-				now[k].Letter = "" // offer only the outer run's redrive, which covers this letter
-			}
-		}
 		a.screen.Printf("\n")
-		if err := a.printNow(now, e); err != nil {
+		if err := a.printNow(e.Now, e); err != nil {
 			return err
 		}
-		if data && e.Run != nil {
+		if e.Run == nil {
+			continue
+		}
+		if data {
 			a.printData(e)
 		}
-		if err := a.printInner(e, all, data); err != nil {
+		if err := a.printInner(e.Run.Run, all, data); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// printInnerLines prints Seen.InnerRuns.
+func (a *app) printInnerLines(lines []adminapi.Now) error {
+	if a.asJSON() {
+		return a.printNow(lines, nil)
+	}
+	for i, n := range lines {
+		if i == 0 {
+			a.screen.Printf("\n")
+		}
+		n.Text = strings.TrimSuffix(n.Text+": "+n.Because, ": ")
+		a.screen.Printf("%s\n", a.headline(&n))
+		if do := a.command(&n); do != "" {
+			a.screen.Printf("  %s  %s\n", a.screen.Dim("type   "), terminal.Text(do))
 		}
 	}
 	return nil

@@ -144,7 +144,7 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		}
 	}
 	for i, caller := range callers {
-		found.Runs[i].StartedBy = sent[caller]
+		found.Runs[i].StartedBy, found.Runs[i].Inner = sent[caller]
 	}
 	return found, nil
 }
@@ -280,5 +280,6 @@ func (a archive) why(ctx context.Context, c adminapi.Choice, data bool) (adminap
 	seen := historian(a).Events(c.OfID())
 	recorded, err := a.Recorded(ctx, c, data)
 	timeline.WithRecorded(&seen, &recorded)
+	timeline.NestInner(&seen, false)
 	return seen, err
 }

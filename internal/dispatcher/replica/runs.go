@@ -59,7 +59,7 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		if l := stored[i].Letter; l != nil {
 			letter := adminapi.DeadLetter{DeadLetter: l.DeadLetter, Cause: string(l.Cause)}
 			all[i].Step, all[i].Because = timeline.StepName(names.of(l)), timeline.OfLetter(&letter).Because
-			all[i].StepRemoved = l.StepRemoved
+			all[i].StepRemoved, all[i].Answer = l.StepRemoved, l.Answer
 		}
 		if data {
 			var l adminapi.DeadLetter
@@ -95,7 +95,7 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 	out := adminapi.Run{
 		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: adminapi.RemovedStep,
 		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Tasks: r.Tasks,
-		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type},
+		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type}, Inner: r.IsInner(),
 	}
 	if out.Flow, _ = flowOf(s.Channel, s.Subscription); r.For != nil {
 		out.Step = timeline.StepName(r.For.StepName())

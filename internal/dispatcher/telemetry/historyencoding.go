@@ -56,6 +56,7 @@ const (
 	lateAnswer
 	onward
 	abandoned
+	innerRun
 )
 
 func flagsOf(h *adminapi.Hop) (flags uint64) {
@@ -82,6 +83,9 @@ func flagsOf(h *adminapi.Hop) (flags uint64) {
 	}
 	if h.Abandoned {
 		flags |= abandoned
+	}
+	if h.Inner {
+		flags |= innerRun
 	}
 	return flags
 }
@@ -121,7 +125,7 @@ func decodeHop(d decoder) (h adminapi.Hop) {
 	flags := d.number()
 	h.Reference, h.Answered, h.Slow = flags&byReference != 0, flags&answered != 0, flags&slow != 0
 	h.Final, h.Onward, h.Late = flags&final != 0, flags&onward != 0, flags&lateAnswer != 0
-	h.Abandoned = flags&abandoned != 0
+	h.Abandoned, h.Inner = flags&abandoned != 0, flags&innerRun != 0
 	h.Start = time.Unix(0, int64(d.number())).UTC()
 	h.Took, h.Pause = time.Duration(d.number()), time.Duration(d.number())
 	h.Bytes, h.Attempt, h.Status = int64(d.number()), int(d.number()), int(d.number())

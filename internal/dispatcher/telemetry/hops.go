@@ -85,10 +85,12 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun sets h.WorkflowID. If an event other than e started the run, it also sets h.RunID and h.RunSource to that event's id
+// nameRun sets h.WorkflowID and h.Inner. If an event other than e started the run, it also sets h.RunID and h.RunSource to that event's id
 // and source.
 func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
-	run := &flow.ContextIn(e).Run
+	of := flow.ContextIn(e)
+	run := &of.Run
+	h.Inner = of.Caller.Workflow
 	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {
 		h.RunID, h.RunSource = run.ID, run.Source
 	}

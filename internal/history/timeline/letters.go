@@ -50,7 +50,7 @@ func OfLetter(l *adminapi.DeadLetter) adminapi.Now {
 		why = fmt.Sprintf("%s, after %d attempts", why, l.Attempts)
 	}
 	n := adminapi.Now{
-		ID: cmp.Or(l.RunID, l.ID), State: adminapi.Dead, Since: l.Time, Step: l.Step, Subscription: l.Subscription, Because: why,
+		ID: cmp.Or(l.RunID, l.ID), State: adminapi.Dead, Since: l.Time, Step: l.Step, Subscription: l.Subscription, Because: why, Answer: l.Answer,
 		Letter: l.ID, LetterSource: l.Source, StepRemoved: l.StepRemoved, Text: "at " + cmp.Or(terminal.Text(l.Step), Place(l.Destination)),
 	}
 	if l.Task != "" {

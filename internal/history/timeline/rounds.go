@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
@@ -77,9 +78,29 @@ func (r *joined) adopt(e *adminapi.Event, sent string) {
 	if !known && (e.Run != nil || first.RunID != r.Run.ID || !r.rounds.flows[flowOfLog(channelOf(first))]) {
 		return
 	}
-	// A run that has failed no longer waits for its other rounds, so only their failures matter.
-	matters := slices.ContainsFunc(e.Now, func(n adminapi.Now) bool {
-		return n.State == adminapi.Dead || n.State != adminapi.Done && r.Run.Round == ""
+	e.Inner = &adminapi.Inner{Of: r.Run.Run, Round: round, Sent: sent}
+}
+
+// foldCalls folds the many calls of one task whose rounds are unknown: history does not have them yet, is off, or is an older release's.
+func foldCalls(e *adminapi.Event) {
+	f := cmp.Or(e.Folded, &adminapi.Folded{Hops: slices.Concat(e.Hops, e.UnderWay)})
+	isPlain := func(h *adminapi.Hop) bool {
+		return h.Task != "" && h.Round == "" && (!h.Failed() || h.Abandoned) && (isTaskCall(h) || h.Late || isWait(h) || h.Ending == adminapi.Answered)
+	}
+	rows, calls := map[string]int{}, 0
+	for i := range f.Hops {
+		if h := &f.Hops[i]; isPlain(h) {
+			rows[h.Task]++
+		}
+	}
+	rest := slices.DeleteFunc(slices.Clone(f.Hops), func(h adminapi.Hop) bool {
+		folds := isPlain(&h) && rows[h.Task] >= foldFrom
+		if folds && isTaskCall(&h) {
+			calls += 1 + h.Omitted
+		}
+		return folds
 	})
-	e.Inner = &adminapi.Inner{Of: r.Run.Run, Round: round, Sent: sent, Folded: r.Folded != nil && !r.rounds.failed[round] && !matters}
+	if calls > 0 {
+		e.Folded = &adminapi.Folded{Hops: rest, Text: strings.TrimPrefix(f.Text+"; "+terminal.Count(calls, "more call")+" without a failure", "; ")}
+	}
 }

@@ -18,7 +18,7 @@ import (
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	step := withTasks(terminal.Text(r.Step), r.Tasks...)
 	n := adminapi.Now{
-		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because,
+		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because, Answer: r.Answer, Inner: r.Inner,
 		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait, Tasks: r.Tasks,
 	}
 	switch r.Reason {
@@ -81,11 +81,13 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	for i := range runs {
 		n := OfRun(&runs[i], now)
 		someCancelled = someCancelled || n.State == adminapi.Cancelled
-		if at := seemsDone(seen.Events, &n, now); at >= 0 {
+		mayOwn := func(e *adminapi.Event) bool { return canBeOf(&runs[i], e) }
+		if at := seemsDone(seen.Events, &n, now); at >= 0 && mayOwn(&seen.Events[at]) {
 			owned[at], untold[at] = append(owned[at], n), true
-		} else if at := ownerOf(seen.Events, &n); at >= 0 {
+		} else if at := ownerOf(seen.Events, &n, mayOwn); at >= 0 {
 			owned[at] = append(owned[at], n)
-			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit || runs[i].NewerVersion
+			untold[at] = untold[at] || runs[i].Reason == adminapi.ForFlow || runs[i].Reason == adminapi.ForLimit || runs[i].NewerVersion ||
+				diedElsewhere(&seen.Events[at], &n)
 		} else {
 			seen.Stored = append(seen.Stored, n)
 		}
@@ -159,8 +161,18 @@ func spans(e *adminapi.Event, t time.Time) bool {
 	return began(e).Before(t.Add(clocksDiffer)) && e.Last().After(t.Add(-clocksDiffer))
 }
 
+// diedElsewhere reports whether n is a dead letter of a workflow or its inner run that e's hops do not show, as another dispatcher made it.
+func diedElsewhere(e *adminapi.Event, n *adminapi.Now) bool {
+	return n.Letter != "" && !slices.ContainsFunc(e.Now, isDead) && (n.Inner || len(n.Tasks) > 0 && n.Since.After(e.Last()))
+}
+
+// canBeOf tells a run from its inner runs, and inner runs from each other. They overlap in time, so only their events' names differ.
+func canBeOf(r *adminapi.Run, e *adminapi.Event) bool {
+	return !r.Inner && !isInner(e) || r.Event != nil && slices.Contains(e.Names(), adminapi.EventName{r.Event.Source, r.Event.ID})
+}
+
 // ownerOf matches n, a run found in the store, to one of the events, and returns its index or -1. Pass the events latest first.
-func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
+func ownerOf(events []adminapi.Event, n *adminapi.Now, mayOwn func(*adminapi.Event) bool) int {
 	for _, owns := range []func(adminapi.Event) bool{
 		func(e adminapi.Event) bool {
 			if n.State == adminapi.Cancelled {
@@ -177,7 +189,7 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			return n.State != adminapi.Cancelled && spans(&e, n.Since)
 		},
 	} {
-		if at := slices.IndexFunc(events, func(e adminapi.Event) bool { return !e.IsRepeat() && owns(e) }); at >= 0 {
+		if at := slices.IndexFunc(events, func(e adminapi.Event) bool { return !e.IsRepeat() && owns(e) && mayOwn(&e) }); at >= 0 {
 			return at
 		}
 	}

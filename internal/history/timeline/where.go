@@ -167,7 +167,9 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		}
 		delete(w.at, at)
 		now := adminapi.Now{State: adminapi.Dead, Since: h.End(), Text: "its dead letter sink " + Place(h.Dest) + " has it", Because: w.because(before, h)}
-		now.Tasks = tasksOf(h)
+		if now.Tasks = tasksOf(h); before != nil && before.failed != nil {
+			now.Answer = before.failed.Answer
+		}
 		w.ends = append(w.ends, w.about(at, now))
 		return
 	case adminapi.ToSpill:

@@ -76,6 +76,7 @@ func join(r *adminapi.RecordedRun) *joined {
 	uncut := *r
 	uncut.Whole = true // joined.event shortens the timeline, after it has counted the rounds
 	j := &joined{Event: OfRecorded(&uncut), startedBy: r.StartedBy, calls: make(map[callKey]int), whole: r.Whole}
+	j.Hops[0].Inner = r.Inner
 	for i := range j.Hops {
 		if h := &j.Hops[i]; h.IsCall() {
 			j.calls[keyOf(h)] = i
@@ -103,6 +104,9 @@ func (r *joined) last() time.Time {
 func (r *joined) owns(n *adminapi.Now) bool {
 	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
 		return false
+	}
+	if n.Inner && r.isOver() && (n.Paused || n.Letter != "") {
+		return false // n is of another round
 	}
 	return !r.isOver() || r.Run.Status == history.Cancelled || !n.Since.After(r.last())
 }
@@ -168,6 +172,9 @@ func share(e *adminapi.Event, runs []*joined) (whole bool) {
 		}
 	}
 	for _, n := range e.Now {
+		if n.State == adminapi.Cancelled && len(own) == 1 && own[0].Run.Status == history.Cancelled && n.Flow != own[0].flow() {
+			continue // the cancel has found the run at an inner flow
+		}
 		at := slices.IndexFunc(own, func(r *joined) bool { return n.Flow == r.flow() && !r.isOver() })
 		if at < 0 {
 			at = slices.IndexFunc(own, func(r *joined) bool { return n.Flow == r.flow() || n.Flow == "" && !r.isOver() })
@@ -189,6 +196,7 @@ func (r *joined) take(h *adminapi.Hop) {
 		own := &r.Hops[r.calls[keyOf(h)]]
 		own.Answer, own.Why = cmp.Or(own.Answer, h.Answer), cmp.Or(h.Why, own.Why)
 		own.Slow, own.Pod = h.Slow, h.Pod
+		r.Hops[0].Inner = r.Hops[0].Inner || h.Inner
 	case r.isOver():
 	case h.UnderWay:
 		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // Skip an attempt that history shows has ended.
@@ -223,7 +231,7 @@ func (r *joined) event() adminapi.Event {
 		r.Now, positions[0].Caught = positions, end.Caught
 	}
 	if r.rounds = roundsOf(&r.Event); !r.whole {
-		r.Folded = r.rounds.fold(r.Hops)
+		r.Folded = r.rounds.fold(slices.Concat(r.Hops, r.UnderWay))
 		r.Shorten()
 	}
 	return r.Event

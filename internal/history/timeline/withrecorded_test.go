@@ -33,6 +33,7 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 		"nor is its redrive":                {history.Dead, recent(adminapi.AtStep, "n/w", call("w", 1), call("w", 3)), "under way 2"},
 		"nor is a second post":              {history.Dead, recent(adminapi.Done, "", post, call("w", 6)), "dead 1, done 1"},
 		"its outer flow has no history":     {history.Completed, recent(adminapi.Waiting, "n/outer", call("w", 1), call("outer", 3)), "done 1, waiting 2"},
+		"it was cancelled at an inner flow": {history.Cancelled, recent(adminapi.Cancelled, "n/inner", call("w", 1)), "cancelled 1"},
 		"it has vanished":                   {history.Unknown, recent(adminapi.AtStep, "n/w", call("w", 1)), "not known 1"},
 		"the store has it":                  {history.Unfinished, stored("e"), "waiting 1"},
 		"its record is not settled yet":     {history.Faulted, stored("e"), "faulted 1"},

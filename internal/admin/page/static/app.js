@@ -13,7 +13,7 @@ import { copy, postTo } from "./post.js"
 import { extent, warnings } from "./reach.js"
 import * as runlist from "./runlist.js"
 import * as runs from "./runs.js"
-import { fates, thinOut, timeline } from "./timeline.js"
+import { fates, otherInnerRuns, thinOut, timeline } from "./timeline.js"
 import { clock, count, lastName, learn, percent, rateOf, short, ways } from "./words.js"
 import * as workflow from "./workflow.js"
 
@@ -380,7 +380,7 @@ function drawEvent() {
   if (!now.known) return head(id, "Asking the dispatcher ...")
   head(id, found.length > 1 ? `It went ${found.length} ways: it has entered several flows, or was sent again.` : found[0]?.run ? `A run of ${found[0].run.flow} in ${found[0].run.namespace}.` : "The way of one event.")
   const stored = now.seen.stored ?? []
-  const open = [...stored, ...ways.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
+  const open = [...stored, ...now.seen.innerRuns ?? [], ...ways.flatMap(way => way.now ?? [])].some(one => one.state === "waiting" || one.state === "under way")
   const width = view.clientWidth - 38
   const run = found[0]?.run
   const none = !found.length && !stored.length
@@ -391,6 +391,7 @@ function drawEvent() {
     !run?.round && inStore,
     found.map(way => timeline(way, how)),
     run?.round && inStore,
+    otherInnerRuns(now.seen.innerRuns ?? [], how),
     open && h("p", { class: "acts" }, runs.cancelButton({ id, source: here().query.get("source") ?? "" })),
     now.seen.next && h("p", { class: "pages" }, h("a", { href: withQuery({ after: now.seen.next }) }, "Older")),
     run && h("p", { class: "hint" }, now.seen.more && "More runs have this id. ", h("a", { href: `#runs?${new URLSearchParams({ find: id })}` }, "All runs with this id")),

@@ -117,7 +117,7 @@ export function thinOut(within) {
  */
 export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is now" }, all.map(now => h("li", null,
   h("strong", { class: `fate ${now.state.replace(" ", "-")}${now.caught ? " caught" : ""}` }, stateName(now.state)),
-  h("span", null, now.state === "cancelled" && `at ${clock(now.since)}: `, now.text, further(now),
+  h("span", null, now.name && `${now.name}: `, now.state === "cancelled" && `at ${clock(now.since)}: `, now.text, further(now),
     now.letter && ". ", now.letter && h("a", { href: `#dead?${new URLSearchParams({ id: now.letter })}` }, "See the dead letter"),
     now.caught?.map(text => h("p", { class: "warn" }, `Caught ${text}`))))))
 
@@ -161,7 +161,20 @@ const fold = (name, text, open, ...content) => h("details", { class: "fold", "da
  */
 function innerRun(way, how) {
   const fate = (way.now ?? []).map(now => `${stateName(now.state)}, ${now.text}${further(now)}`).join("; ")
-  return fold(`inner ${hopsOf(way)[0].start}`, `inner run of ${way.inner?.round ?? "a round"}: ${fate}`, false, timeline(way, { ...how, width: how.width - 38 }))
+  return fold(`inner ${hopsOf(way)[0].start}`, `inner run${way.inner?.round ? ` of ${way.inner.round}` : ""}: ${fate}`, false, timeline(way, { ...how, width: how.width - 38 }))
+}
+
+/**
+ * Draws the summary of inner runs, and the inner runs that history puts under no round.
+ * @param {Now[]} lines
+ * @param {How} how
+ */
+export function otherInnerRuns(lines, how) {
+  const ways = how.ways.filter(one => one.inner?.of === "")
+  const folded = ways.filter(one => one.inner?.folded)
+  return lines.length + ways.length > 0 && h("article", { class: "way", "data-key": "inner" }, lines.length > 0 && fates(lines),
+    ways.filter(one => !one.inner?.folded).map(one => innerRun(one, how)),
+    folded.length > 0 && fold("inner runs", count(folded.length, "inner run"), false, ...folded.map(one => innerRun(one, how))))
 }
 
 /**
@@ -188,9 +201,9 @@ export function timeline(way, how) {
   ]
   const trace = hops.find(hop => hop.trace)?.trace ?? ""
   const inner = how.ways.filter(one => run && one.inner?.of === run.run)
-  const shown = folded ? [...folded.hops, ...way.underWay ?? []] : hops
+  const shown = folded?.hops ?? hops
   const unplaced = inner.filter(one => !(one.inner?.folded ? hops : shown).some(hop => hop.sent === one.inner?.sent))
-  const letters = how.letters.filter(l => way.now?.some(now => now.letter === l.id && now.subscription === l.subscription)).slice(0, 3)
+  const letters = how.letters.filter(l => way.now?.some(now => now.letter === l.id && !now.covered && now.subscription === l.subscription)).slice(0, 3)
   const item = run?.item ?? (letters.length === 1 ? letters[0].attributes?.sidestepitem : undefined)
   /** @param {Hop[]} rows */
   const lanes = rows => h("div", { class: "lanes" },
@@ -219,13 +232,13 @@ export function timeline(way, how) {
     ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value))),
     run?.labels && h("div", null, h("dt", null, "labels"), h("dd", null, labelsOf(run)))),
     lanes(shown),
-    unplaced.filter(one => !one.inner?.folded).map(one => innerRun(one, how)),
+    unplaced.filter(one => !folded || !one.inner?.folded).map(one => innerRun(one, how)),
     folded && fold("rounds", folded.text, false, lanes(hops), ...unplaced.filter(one => one.inner?.folded).map(one => innerRun(one, how))),
     way.cut && !omitted && h("p", { class: "about" }, "... and more hops than are shown"),
     h("p", { class: "about" }, count(calls.length + omitted, "call") +
       (run || omitted ? "" : `, ${direct} of them directly from the step before${inPod ? `, ${inPod} in a pod` : ""}; stored ${times(hops.filter(stores).length)}`) +
       (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")),
-    folded ? fold("tasks", "its tasks and data", how.task !== "", recorded(way, how)) : run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
+    folded && run ? fold("tasks", "its tasks and data", how.task !== "", recorded(way, how)) : run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
 }
 
 /**

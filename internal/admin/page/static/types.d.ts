@@ -201,6 +201,8 @@ interface Hop {
 }
 
 interface Now {
+  name?: string
+  covered?: boolean
   state: string
   text: string
   since: string
@@ -234,6 +236,7 @@ interface Seen {
   sample: number
   events: Way[] | null
   stored?: Now[]
+  innerRuns?: Now[]
   older?: string
   reach?: Reach
   more?: boolean

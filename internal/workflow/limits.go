@@ -8,6 +8,8 @@ const (
 	MaxDefinition = 256 << 10
 	// MaxCalls is the maximum number of requests and outgoing events that a run may have in flight.
 	MaxCalls = 64
+	// MaxWaits is how many late answers a run may wait for at once, and also how many events.
+	MaxWaits = 2 * MaxCalls
 	// MaxLife is how long a run may last.
 	MaxLife = 366 * 24 * time.Hour
 

@@ -65,7 +65,6 @@ const (
 	EarlyEvent = 10 * time.Minute
 	// earlyAnswer is how long to buffer an answer that arrives before its call has returned. It is long, to allow for retries.
 	earlyAnswer = 24 * time.Hour
-	maxWaits    = 2 * MaxCalls
 	maxMail     = 256 // maximum number of buffered signals, and also of event hashes kept to detect duplicates
 )
 
@@ -180,6 +179,16 @@ func (r *Run) dropMail() {
 	})
 }
 
+// Answers returns how many of s.Waits are for late answers.
+func (s *Step) Answers() (n int) {
+	for _, wait := range s.Waits {
+		if !wait.Event {
+			n++
+		}
+	}
+	return n
+}
+
 // await makes the task wait for a late answer or an event.
 func (at *activation) await(waits ...Wait) error {
 	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
@@ -189,8 +198,10 @@ func (at *activation) await(waits ...Wait) error {
 	for i := range waits {
 		waits[i].Task = at.scope.task
 	}
-	if at.step.Waits = append(at.step.Waits, waits...); len(at.step.Waits) > maxWaits {
-		return LimitError("the run waits for more than %d answers and events at once", maxWaits)
+	if at.step.Waits = append(at.step.Waits, waits...); len(at.step.Waits) > MaxWaits {
+		if answers := at.step.Answers(); max(answers, len(at.step.Waits)-answers) > MaxWaits {
+			return LimitError("the run waits for more than %d answers or %[1]d events at once", MaxWaits)
+		}
 	}
 	at.wakeAt(end)
 	return at.wait()

@@ -30,6 +30,22 @@ type promise struct {
 	choices []string
 }
 
+func (w *activation) mayAnswerLate(e *workflow.Effect) bool {
+	return e.AnswersWithin > 0 || !e.Detached && w.step.Workflow.Targets[e.Target].Channel != ""
+}
+
+// roomForAnswers returns how many more calls that may be answered late the run can start. Further calls wait their turn, or a run with
+// nested loops would fail whenever its answers are slow.
+func (w *activation) roomForAnswers() int {
+	room := workflow.MaxWaits - w.intake.step.Answers()
+	for e := range w.calls {
+		if w.mayAnswerLate(e) {
+			room--
+		}
+	}
+	return room
+}
+
 // linkKey returns the key under which the run waits for the late answer to an effect.
 func (w *activation) linkKey(e *workflow.Effect) join.Key {
 	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
@@ -153,6 +169,14 @@ func (c *call) noteWait(ctx context.Context) bool {
 	}
 	c.noted = true
 	return true
+}
+
+// cutOffIfCancelled keeps a cancel from showing as a 502. A cancel also ends the run's inner flows, which report that as a failure.
+func (w *activation) cutOffIfCancelled(c *call) {
+	if c.flow() != "" && c.result.Status == http.StatusBadGateway && w.rt.Runs.IsCancelled(w.step, w.At().Event) {
+		c.abandoned = true
+		c.refuse(flow.ErrAbandoned)
+	}
 }
 
 // errorOfFlow converts the failure of a called flow into the calling task's error.

@@ -39,6 +39,7 @@ func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 
 // nextAttempt returns when to retry a finished call, or nil if its outcome is final and goes to the workflow.
 func (w *activation) nextAttempt(c *call) *engine.Retry {
+	w.cutOffIfCancelled(c)
 	if c.result.Err == nil {
 		return nil
 	}

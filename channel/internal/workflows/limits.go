@@ -33,6 +33,7 @@ type limitedCalls struct {
 	holder *limits.Holder // created for the first limited call
 	calls  map[*workflow.Effect]*limitedCall
 	queues []limits.Queue // queues of the calls that are due but have no permit
+	late   int            // how many of the calls admitted since the last enqueue may be answered late
 }
 
 type limitedCall struct {
@@ -58,8 +59,18 @@ func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	return limits.QueueAt(w.step.Channel.Namespace, &target, sent)
 }
 
-// admit reports whether a due call may start: either it has no limit, or it obtained a permit.
+// admit reports whether a due call may start.
 func (w *activation) admit(e *workflow.Effect) bool {
+	late := w.mayAnswerLate(e)
+	admitted := (!late || w.limited.late < w.roomForAnswers()) && w.takePermit(e)
+	if admitted && late {
+		w.limited.late++
+	}
+	return admitted
+}
+
+// takePermit reports whether a call has no limit, or has obtained a permit.
+func (w *activation) takePermit(e *workflow.Effect) bool {
 	if target := w.step.Workflow.Targets[e.Target].Target; e.Limit == nil && !target.Limited() {
 		return true
 	}
@@ -100,7 +111,7 @@ func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
 // if the run stays in memory for other calls (busy). Otherwise that happens when the run is stored.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
-	if l.holder == nil {
+	if l.late = 0; l.holder == nil {
 		if woken := w.Input().Permit; woken != nil {
 			woken.End()
 		}

@@ -94,7 +94,7 @@ func (r *run) advance(ctx context.Context) {
 		case due.After(w.now):
 			r.wakeAt(due)
 		default:
-			if r.StopClock(e); len(r.inFlight) < workflow.MaxCalls && !r.due {
+			if r.StopClock(e); len(r.inFlight) < workflow.MaxCalls && !r.due && r.hasRoomForAnswer(e) {
 				r.begin(ctx, e)
 			}
 		}
@@ -102,6 +102,12 @@ func (r *run) advance(ctx context.Context) {
 	if !r.due {
 		r.openMailbox()
 	}
+}
+
+// hasRoomForAnswer reports whether the run stays within workflow.MaxWaits if e and the calls in flight are answered late.
+func (r *run) hasRoomForAnswer(e *workflow.Effect) bool {
+	late := e.AnswersWithin > 0 || !e.Detached && r.of.Targets[e.Target].Channel != ""
+	return !late || r.step.Answers()+len(r.inFlight) < workflow.MaxWaits
 }
 
 func (r *run) wakeAt(t time.Time) {

@@ -102,3 +102,13 @@ func TestTheExamplesOfTheManual(t *testing.T) {
 		}
 	}
 }
+
+func TestCallsBeyondTheLimitOfWaitsTakeTurns(t *testing.T) {
+	t.Parallel()
+	const loop = "metadata: {sidestep.dev/parallel: 12}, for: {in: '[range(12)]'}"
+	dir := t.TempDir()
+	save(t, dir, "w.yaml", "{document: {dsl: 1.0.3, namespace: a, name: b, version: 1}, do: [a: {"+loop+", do: [b: {"+loop+
+		", do: [c: {metadata: {sidestep.dev/answers-within: 1h}, call: http, with: {method: post, endpoint: 'http://s'}}]}]}, n: {set: '${ flatten | add }'}]}")
+	save(t, dir, "w.test.yaml", "{workflow: w.yaml, cases: [{name: a, calls: {a/b/c: {later: {after: 40m, body: 1}}}, expect: {output: 144}}]}")
+	mustPass(t, dir)
+}

@@ -65,9 +65,10 @@ func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, repo
 	return err
 }
 
-// DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
+// DropLetters deletes stored dead letters. It reports progress and errors like Redrive. A workflow's run takes along the letters of
+// the inner flows that it still needs. Such a letter is not dropped alone, because no redrive could then finish the run.
 func (st *Store) DropLetters(ctx context.Context, c LetterChoice, report func(LetterProgress)) error {
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(_ context.Context, l *letterLog, _ *backend.Delivery, letter *Letter) error {
+	return st.dropWithInner(ctx, c, &clearing{pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(_ context.Context, l *letterLog, _ *backend.Delivery, letter *Letter) error {
 		if engine, ok := st.Engine.(dropper); ok && l.step != nil && letter.Event != nil && !letter.Answered && st.ownsFiles(ctx, l.step, letter.Event) {
 			engine.Dropped(l.step, letter.Event)
 		}

@@ -54,27 +54,28 @@ func (c natsCluster) prepare(ctx context.Context) error {
 	}
 	defer js.Conn().Close()
 	for _, m := range c.servers {
-		s, err := js.Stream(ctx, m.name)
+		_, err := js.Stream(ctx, m.name)
 		if errors.Is(err, jetstream.ErrStreamNotFound) {
-			s, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: m.name, Replicas: len(c.servers)})
+			_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: m.name, Replicas: len(c.servers)})
 		}
 		if err != nil {
 			return err
 		}
-		if leader := s.CachedInfo().Cluster.Leader; leader != m.name {
-			_, err := js.Conn().RequestWithContext(ctx, "$JS.API.STREAM.LEADER.STEPDOWN."+m.name, fmt.Appendf(nil, `{"placement":{"preferred":%q}}`, m.name))
-			return errors.Join(fmt.Errorf("stream %s is led by %q", m.name, leader), err)
-		}
 	}
-	streams := js.ListStreams(ctx)
-	for s := range streams.Info() {
+	streams, turn := js.ListStreams(ctx), 0
+	for s := range streams.Info() { // sorted by name, so the probe's streams get different leaders
 		for _, replica := range s.Cluster.Replicas {
 			if !replica.Current {
-				err = fmt.Errorf("stream %s is behind on %s", s.Config.Name, replica.Name)
+				return fmt.Errorf("stream %s is behind on %s", s.Config.Name, replica.Name)
 			}
 		}
+		leader := c.servers[turn%len(c.servers)].name
+		if turn++; s.Cluster.Leader != leader {
+			_, err := js.Conn().RequestWithContext(ctx, "$JS.API.STREAM.LEADER.STEPDOWN."+s.Config.Name, fmt.Appendf(nil, `{"placement":{"preferred":%q}}`, leader))
+			return errors.Join(fmt.Errorf("stream %s is led by %q", s.Config.Name, s.Cluster.Leader), err)
+		}
 	}
-	return errors.Join(err, streams.Err())
+	return streams.Err()
 }
 
 func (c natsCluster) probe(through *machine, attempt func(func(context.Context) error) bool) {

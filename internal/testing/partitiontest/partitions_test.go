@@ -113,7 +113,7 @@ type cluster interface {
 	relaysWrites() bool
 	// server is the servers' machine.program.
 	server(*machine) []string
-	// prepare returns nil once all replicas are current, and each server leads one of the probe's logs.
+	// prepare returns nil once all replicas are current, and each server leads some of Sidestep's logs and one of the probe's.
 	prepare(context.Context) error
 	// probe connects, and calls attempt until it returns false. Each attempt writes to all the probe's logs.
 	probe(through *machine, attempt func(write func(context.Context) error) bool)
@@ -202,7 +202,7 @@ func (r *trial) startLoad() {
 		sending.Go(func() { r.ledger.send(ctx, s) })
 	}
 	r.stopSenders = func() { stop(); sending.Wait() }
-	if _, resumed := r.measure("the start", r.servers[0], func() {}); !resumed {
+	if _, resumed := r.measure("the start", r.servers[0], r.awaitServers); !resumed {
 		r.Fatal("the flows do not work without a fault")
 	}
 }

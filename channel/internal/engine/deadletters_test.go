@@ -200,6 +200,9 @@ func TestDeadLetters_PauseTheirStepWhenTheirSpaceIsFull(t *testing.T) {
 
 // Each process detects on its own that the dead letters have used up their space, even if other processes stored them.
 func TestDeadLetters_PauseTheirStepInAllProcesses(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		defer w.Stop()
@@ -601,6 +604,9 @@ func restartSlowly(w *World) {
 }
 
 func TestDeadLetters_AStepThatIsPausedForItsDeadLettersIsNotCalledAfterAStart(t *testing.T) {
+	if RaceEnabled {
+		t.Skip(LargeData)
+	}
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		defer func() { w.Stop() }()

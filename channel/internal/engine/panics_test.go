@@ -183,12 +183,12 @@ func TestPanics_AJoinStartsAfreshAfterAPanicAndLosesNoPart(t *testing.T) {
 				w.Step("http://b0", AnswerAs("b0"))
 				w.Step("http://b1", After(5*time.Second, AnswerAs("b1")))
 				w.Step("http://reply", Accept)
-				w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
+				w.Apply(Joining(2, &join.Spec{Within: 10 * time.Minute})...)
 				for i := range 3 {
 					w.Publish("p", NewEvent(fmt.Sprint(i)))
 					time.Sleep(time.Minute)
 				}
-				time.Sleep(2 * time.Hour)
+				time.Sleep(20 * time.Minute)
 				joined := map[string]bool{}
 				for _, c := range w.Called("http://reply") {
 					joined[Summary(t, c.Event)] = true

@@ -201,9 +201,10 @@ func TestBudget_HangingStepsLeaveMemoryForOthers(t *testing.T) {
 		const hanging, events = 6, 200
 		w := NewWorld(t, func(c *channel.Config) { c.Tuning.ByteBudget = 64 << 20 })
 		defer w.Stop()
+		release := make(chan struct{})
 		for i := range hanging {
 			w.Step(fmt.Sprintf("http://s%d", i), func(*egress.Request) egress.Result {
-				time.Sleep(5 * time.Minute)
+				<-release
 				return egress.Result{Status: 202}
 			})
 		}
@@ -227,7 +228,7 @@ func TestBudget_HangingStepsLeaveMemoryForOthers(t *testing.T) {
 		if n := len(w.Called(fmt.Sprintf("http://s%d", hanging))); n != events {
 			t.Errorf("beside steps that hang %d of %d events have arrived", n, events)
 		}
-		time.Sleep(4 * time.Hour) // let the hanging steps answer before the test ends
+		close(release)
 	})
 }
 

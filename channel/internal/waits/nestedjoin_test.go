@@ -36,7 +36,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 		w.Step("http://b0", AnswerAs("b0"))
 		w.Step("http://b1", After(time.Minute, AnswerAs("b1")))
 		w.Step("http://reply", Accept)
-		spec := &join.Spec{Within: time.Hour}
+		spec := &join.Spec{Within: 10 * time.Minute}
 		table := Joining(2, spec)
 		for depth := range flow.MaxReturns {
 			branch := table[len(table)-2].Subscriptions[0]
@@ -49,7 +49,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 		}
 		w.Apply(table...)
 		w.Publish("p", NewEvent("1"))
-		time.Sleep(2 * time.Hour)
+		time.Sleep(20 * time.Minute)
 		w.WantLetters()
 		got := w.Called("http://reply")
 		if len(got) != 1 || strings.Count(string(got[0].Event.Data), `"b1:1"`) != flow.MaxReturns+1 {

@@ -22,7 +22,7 @@ MODULES := hack/bench hack/conformance hack/s3 hack/nats210 hack/dist hack/monit
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test cover test-release test-race test-cluster-race test-modules test-archives lint-clouds check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-partitions test-runtimes test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test cover test-release test-race test-cluster-race test-modules test-archives lint-clouds check check-build check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-partitions test-runtimes test-upgrade test-store e2e test-long lint lint-code audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -42,6 +42,7 @@ RACE := -race -gcflags=github.com/ncruces/go-sqlite3-wasm/...=-race=false
 # The detector would sleep for a second at the end of each package.
 export GORACE = atexit_sleep_ms=0
 # Many tests mostly wait, for a start or for redeliveries, so more run at once than there may be processors.
+PROGRAMS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 CHECK := -vet=off -shuffle=on -timeout 40m -p 3
 
 # With more memory the compiler, the linker and the simulations need less processor time.
@@ -50,7 +51,7 @@ TESTFLAGS ?= -short
 test: export GOGC ?= 400
 test: export SIDESTEP_FEW_SEEDS ?= 1
 test: ## after a change: all that needs only Go (or PACKAGES=./colocate/...)
-	@packages=$$(hack/packages light $(PACKAGES)) && $(GO) test -tags lean $(TESTFLAGS) -vet=off -timeout 40m $$packages
+	@packages=$$(hack/packages light $(PACKAGES)) && $(GO) test -tags lean $(TESTFLAGS) -vet=off -timeout 40m -p $(PROGRAMS) $$packages
 
 # Tests of one package exercise many others, so each counts for all the product's packages that it links.
 cover: ## what "make test" covers: prints the total, and writes .cache/cover.html
@@ -62,6 +63,11 @@ cover: ## what "make test" covers: prints the total, and writes .cache/cover.htm
 	@$(GO) tool cover -func=.cache/cover.out | tail -n 1 | tr -s '\t'
 
 check: test check-plain check-race check-modules ## also the tests with large clients, real brokers and the race detector; .ci/run adds linters and an API server
+
+# It only fills the build cache for the next two.
+check-build:
+	$(GO) build ./...
+	@packages=$$(hack/packages race) && $(GO) build $(RACE) $$packages
 
 check-plain: export SIDESTEP_FEW_SEEDS ?= 1
 check-plain:
@@ -132,11 +138,10 @@ test-store: ## on a real cluster with 2,000 orders: a restore into a new cluster
 test-upgrade: ## upgrade a cluster from the first release and take it back, under load (as root; about 10 minutes)
 	hack/upgrade
 
-simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
+simulate: ## ten thousand histories each of the engine with faults and of the reference model, in simulated time (about 15 minutes)
 	SIDESTEP_SEEDS=$(ENGINE_SEEDS) $(GO) test -vet=off -count=1 -timeout 90m -run NoEventIsLostInAnySimulated ./channel/
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 90m -run FlowsDoWhatTheModelSays ./channel/
 	$(GO) test -vet=off -count=1 -timeout 90m -run ARunTakesOneWayWherever ./channel/internal/workflows/
-	$(GO) test -vet=off -count=1 -timeout 90m -run BetterOfStaying ./colocate/balance/
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; several hours on two cores)

@@ -21,7 +21,7 @@ func meanAndP99(ds []time.Duration) (mean, p99 float64) {
 // chains start in one pod, which gets twice its share.
 func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T) {
 	if raceEnabled {
-		t.Skip("each history has one goroutine: the race detector finds nothing, slowly; make simulate runs it")
+		t.Skip("each history has one goroutine: the race detector finds nothing, slowly; make check runs it")
 	}
 	const (
 		seeds     = 6

@@ -194,6 +194,11 @@ bench-disk: ## measure what syncs cost, also on a slow disk, and beside AGAINST=
 bench-tails: ## measure the slowest events, at a fixed rate and in bursts (90 s a round); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./hop -tails -rounds $(FEW_ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
 
+.PHONY: bench-order
+bench-order: ## measure flows that are ordered by key, also beside AGAINST=COMMIT if that is set (7 minutes a round)
+	$(if $(AGAINST),hack/build-commit $(AGAINST) ./cmd/dispatcher bin/dispatcher-before)
+	$(GO) -C hack/bench run ./hop -order $(if $(AGAINST),-against $(CURDIR)/bin/dispatcher-before) -rounds $(FEW_ROUNDS) $(BENCHFLAGS)
+
 bench-broker: ## compare Brokers with Sequences and channels, side by side (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./hop -broker -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
 

@@ -9,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
@@ -126,6 +129,7 @@ func startServers(ctx context.Context, b *bench, dir string, n int, stock bool) 
 		if err != nil {
 			return servers, "", err
 		}
+		child.URL = "nats://" + clients[i]
 		servers = append(servers, child)
 	}
 	for i, end := 0, time.Now().Add(process.StartTimeout); i < n; {
@@ -137,4 +141,26 @@ func startServers(ctx context.Context, b *bench, dir string, n int, stock bool) 
 	}
 	return servers, fmt.Sprintf(`backend: nats, nats: "{url: 'nats://%s', replicas: %d, user: sidestep, passwordFile: '%s'}"`,
 		strings.Join(clients, ",nats://"), n, password), nil
+}
+
+// countWrites returns how many messages a server from startServers has ever stored, in all its streams.
+func countWrites(ctx context.Context, server *process.Child, dir string) (n uint64, err error) {
+	password, err := os.ReadFile(filepath.Join(dir, "password"))
+	if err != nil {
+		return 0, fmt.Errorf("count writes: %w", err)
+	}
+	nc, err := nats.Connect(server.URL, nats.UserInfo("sidestep", string(password)))
+	if err != nil {
+		return 0, fmt.Errorf("count writes: %w", err)
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		return 0, fmt.Errorf("count writes: %w", err)
+	}
+	streams := js.ListStreams(ctx)
+	for s := range streams.Info() {
+		n += s.State.LastSeq
+	}
+	return n, streams.Err()
 }

@@ -66,6 +66,8 @@ const (
 	peakRSS   measure = "peak rss"      // MiB
 	allocs    measure = "allocations"   // per sequence or event
 	syncs     measure = "syncs"         // per sequence
+	writes    measure = "writes"        // messages that the backend stored, per sequence
+	restCPU   measure = "cpu at rest"   // milliseconds per second
 
 	rate    measure = "rate"      // scheduled events per second
 	wayP50  measure = "way p50"   // milliseconds from an event's scheduled time until it reaches the last step
@@ -94,6 +96,8 @@ type contender struct {
 	class string
 	// arrivals disables timing from step to step, for flows whose events go to a single step, or to several in parallel.
 	arrivals bool
+	// clients, if not 0, replaces the usual number of events in flight.
+	clients int
 	// start starts the contender. steps is the base URL of the steps, and dir is an empty directory for its files.
 	start func(ctx context.Context, b *bench, steps, dir string) (*instance, error)
 	// measure replaces the standard measurement, for a contender that is not an HTTP server.
@@ -102,7 +106,7 @@ type contender struct {
 
 // contenders returns all contenders, in the order of the report.
 func contenders() []contender {
-	return slices.Concat(hopContenders(), diskContenders(), tailContenders(), backendContenders())
+	return slices.Concat(hopContenders(), diskContenders(), tailContenders(), backendContenders(), orderContenders())
 }
 
 func hopContenders() []contender {

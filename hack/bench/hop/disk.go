@@ -105,14 +105,25 @@ func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 // flowName returns the name of flow i. Flow 0 gets no numeric suffix, because the startup code waits for sequenceName.
 func flowName(i int) string { return sequenceName + strings.TrimPrefix(fmt.Sprint(i), "0") }
 
+func manyFlowsYAML(flows int, shortCircuit, base string) (yaml string) {
+	for i := range flows {
+		yaml += "---\n" + strings.Replace(sequenceYAML(shortCircuit, allSteps(base)), "name: "+sequenceName, "name: "+flowName(i), 1)
+	}
+	return yaml
+}
+
+// postToFlows spreads the events over the flows of manyFlowsYAML.
+func (i *instance) postToFlows(flows int) {
+	for n := 0; n < flows && flows > 1; n++ {
+		i.variety.URLs = append(i.variety.URLs, strings.Replace(i.url, "/"+sequenceName, "/"+flowName(n), 1))
+	}
+}
+
 func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*instance, error) {
 	if d.disk == storeProcess {
 		return startOnServers(1, false)(ctx, b, base, dir)
 	}
-	var yaml, setting, trace string
-	for i := range d.flows {
-		yaml += "---\n" + strings.Replace(sequenceYAML(d.shortCircuit, allSteps(base)), "name: "+sequenceName, "name: "+flowName(i), 1)
-	}
+	var setting, trace string
 	var under []string
 	switch d.disk {
 	case countedDisk, slowDisk:
@@ -126,15 +137,13 @@ func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*insta
 	case realDisk:
 		setting = syncedStore
 	}
-	yaml += configYAML(setting)
+	yaml := manyFlowsYAML(d.flows, d.shortCircuit, base) + configYAML(setting)
 	i, err := startCommand(ctx, append(under, b.path(d.build)), dir, yaml)
 	if err != nil {
 		return nil, err
 	}
 	i.trace, i.alone = trace, d.disk == realDisk
-	for n := 0; n < d.flows && d.flows > 1; n++ {
-		i.variety.URLs = append(i.variety.URLs, strings.Replace(i.url, "/"+sequenceName, "/"+flowName(n), 1))
-	}
+	i.postToFlows(d.flows)
 	return i, nil
 }
 

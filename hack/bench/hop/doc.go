@@ -29,7 +29,7 @@
 // (no socket), and once over loopback (as many processes and sockets as an ingress has). Two more contenders show the cost of
 // HTTP itself: a server that only answers 202, and one that publishes to raw JetStream first.
 //
-// -disk (disk.go) and -tails (tails.go) have contenders and tables of their own.
+// -disk (disk.go), -tails (tails.go) and -order (order.go) have contenders and tables of their own.
 //
 // For fairness, all contenders use the same steps, generator, payload and machine. GOMAXPROCS, GOGC and the like are removed from
 // the environment, although a program may set them itself, as it would in production. Every step validates its input, and a

@@ -31,6 +31,7 @@ type options struct {
 	colocate    bool
 	broker      bool
 	disk, tails bool
+	order       bool
 	turns       bool
 	against     string
 	kafka, peer string
@@ -81,6 +82,7 @@ func parse(args []string, help io.Writer) (options, error) {
 	f.BoolVar(&o.broker, "broker", false, "measure Brokers beside Sequences and channels")
 	f.BoolVar(&o.disk, "disk", false, "measure what syncs cost, also on a slow disk; needs strace")
 	f.BoolVar(&o.tails, "tails", false, "measure the slowest events, at a fixed rate and in bursts")
+	f.BoolVar(&o.order, "order", false, "measure flows that are ordered by key; -against, -kafka and -peer add contenders")
 	f.StringVar(&o.against, "against", "", "compare with another build of the dispatcher, that of this `FILE`; without -only nothing else is measured")
 	f.BoolVar(&o.turns, "turns", false, "run comparable contenders together, and give them the load in short turns")
 	f.StringVar(&o.kafka, "kafka", "", "`ADDRESS` of a Kafka broker for "+onKafka+"; its topics are not deleted afterwards")
@@ -103,6 +105,8 @@ func parse(args []string, help io.Writer) (options, error) {
 		return o, fmt.Errorf("%w: -broker goes with none of -colocate, -only and -against", errUsage)
 	case (o.disk || o.tails) && (o.broker || o.colocate || o.only != "" || o.disk == o.tails):
 		return o, fmt.Errorf("%w: -disk and -tails go neither with each other nor with -broker, -colocate or -only", errUsage)
+	case o.order && (o.disk || o.tails || o.broker || o.colocate || o.write != ""):
+		return o, fmt.Errorf("%w: -order goes with none of -disk, -tails, -broker, -colocate and -write", errUsage)
 	case f.NArg() > 0:
 		return o, fmt.Errorf("%w: what is %q?", errUsage, f.Arg(0))
 	case o.rounds < 1:
@@ -133,7 +137,7 @@ func (o options) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	b := &bench{
-		dir: dir, against: o.against, kafka: o.kafka, peer: o.peer, takeTurns: o.turns || o.against != "" || o.broker || o.disk,
+		dir: dir, against: o.against, kafka: o.kafka, peer: o.peer, takeTurns: o.turns || o.against != "" || o.broker || o.disk || o.order,
 		loads: fullLoads(), progress: os.Stderr, inOrder: strings.HasPrefix(wanted[0].name, tailsPrefix),
 	}
 	if o.quick {
@@ -141,6 +145,9 @@ func (o options) run(ctx context.Context) (err error) {
 	}
 	if o.disk { // switch contenders rarely, because a store's last syncs slow down whichever runs next
 		b.loads.flow, b.loads.turns = b.loads.brief, 5
+	}
+	if o.order { // long turns, so that filling five steps with events counts for little
+		b.loads.flow.For, b.loads.turns = max(b.loads.flow.For, 4*time.Second), 8
 	}
 	if err := b.build(ctx, wanted); err != nil {
 		return err
@@ -162,6 +169,9 @@ func (o options) contenders() ([]contender, error) {
 	}
 	if o.disk {
 		return slices.DeleteFunc(diskContenders(), func(c contender) bool { return c.binary == binaryOther && o.against == "" }), nil
+	}
+	if o.order && o.only == "" {
+		return o.orderContenders(), nil
 	}
 	if o.tails {
 		return tailContenders(), nil
@@ -222,6 +232,9 @@ type loads struct {
 	// alone, scheduled and burst are the numbers of events sent one at a time, at a fixed rate, and in one burst. bursts is the
 	// number of bursts.
 	alone, scheduled, burst, bursts int
+	// restingFlows are watched for the time of rest, which should span one periodic garbage collection.
+	restingFlows int
+	rest         time.Duration
 }
 
 // most is a generous cap on the number of events, for loads that should end by time.
@@ -236,7 +249,7 @@ func fullLoads() loads {
 		ingressFor:  generate.Load{Clients: 64, For: 2 * time.Second, Most: most},
 		brief:       generate.Load{Clients: 32, For: 2 * time.Second, Most: most},
 
-		turns: 16, alone: 200, scheduled: 3000, burst: 1000, bursts: 2,
+		turns: 16, alone: 200, scheduled: 3000, burst: 1000, bursts: 2, restingFlows: 1000, rest: 2 * time.Minute,
 	}
 }
 
@@ -250,6 +263,6 @@ func quickLoads() loads {
 		ingressFor:  generate.Load{Clients: 64, For: time.Minute, Most: 500},
 		brief:       generate.Load{Clients: 32, For: time.Minute, Most: 100},
 
-		turns: 16, alone: 10, scheduled: 30, burst: 20, bursts: 1,
+		turns: 16, alone: 10, scheduled: 30, burst: 20, bursts: 1, restingFlows: 10, rest: time.Second,
 	}
 }

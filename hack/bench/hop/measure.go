@@ -171,6 +171,9 @@ func (p *pair) cost() (sample, error) {
 	if p.trace != "" {
 		s[syncs] = each(float64(p.after.syncs - p.before.syncs))
 	}
+	if p.writes != nil {
+		s[writes] = each(float64(p.after.writes - p.before.writes))
+	}
 	s.answers(p.load.Micros)
 	return s, nil
 }
@@ -190,10 +193,16 @@ type used struct {
 	own, steps time.Duration
 	mallocs    float64
 	syncs      int
+	writes     uint64
 }
 
 func (p *pair) used(ctx context.Context) (u used, err error) {
 	u.syncs = countSyncs(p.trace)
+	if p.writes != nil {
+		if u.writes, err = p.writes(ctx); err != nil {
+			return u, err
+		}
+	}
 	if p.admin != "" {
 		if u.mallocs, err = mallocs(ctx, p.admin); err != nil {
 			return u, err

@@ -82,7 +82,7 @@ type outcome struct {
 // outcomes returns the ratio for each comparison whose two contenders were both measured.
 func (r *results) outcomes() []outcome {
 	var out []outcome
-	for _, c := range slices.Concat(comparisons(), diskComparisons(), tailComparisons(), backendComparisons()) {
+	for _, c := range slices.Concat(comparisons(), diskComparisons(), tailComparisons(), backendComparisons(), orderComparisons()) {
 		if r.has(c.over) && r.has(c.under) {
 			ratios := stats.Ratios(r.values[key{c.over, c.measure}], r.values[key{c.under, c.measure}])
 			out = append(out, outcome{c, stats.Summarize(ratios)})

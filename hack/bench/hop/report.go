@@ -57,6 +57,8 @@ func (r *results) tables() []table {
 	switch first := r.wanted[0].name; {
 	case strings.HasPrefix(first, diskPrefix):
 		all = []table{r.measured("Five steps, 32 in flight; median (min–max) of the rounds", false, diskColumns()), r.compared()}
+	case strings.HasPrefix(first, orderPrefix):
+		all = []table{r.measured("Five steps, ordered by key; median (min–max) of the rounds", false, orderColumns()), r.compared()}
 	case strings.HasPrefix(first, tailsPrefix):
 		all = []table{
 			r.measured("At half the capacity, in ms; median (min–max) of the rounds", false, rateColumns()),

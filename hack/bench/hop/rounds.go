@@ -85,6 +85,9 @@ func (b *bench) rounds(ctx context.Context, wanted []contender, rounds int, seed
 
 // String summarizes the sample for the progress output.
 func (s sample) String() string {
+	if v, ok := s[restCPU]; ok {
+		return fmt.Sprintf("%.1f ms of CPU a second", v)
+	}
 	rate := fmt.Sprintf("%.0f/s", s[perSecond])
 	if v, ok := s[hopP50]; ok {
 		return fmt.Sprintf("hop %.0f µs, %s", v, rate)

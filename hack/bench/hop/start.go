@@ -31,6 +31,8 @@ type instance struct {
 	admin string
 	// trace is the strace output file that records the contender's syncs, if any.
 	trace string
+	// writes, if set, counts the messages that the backend has stored.
+	writes func(ctx context.Context) (uint64, error)
 	// alone adds a measurement of how long a POST takes to get its 202 when no other event is in flight.
 	alone   bool
 	variety generate.Variety

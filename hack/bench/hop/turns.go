@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -87,6 +88,7 @@ func (p *pair) carry(ctx context.Context, l loads, n int) error {
 	if p.contender.ingress {
 		load, run = l.ingressFor, p.gen.Accept
 	}
+	load.Clients = cmp.Or(p.contender.clients, load.Clients)
 	r, err := run(ctx, load.Part(n))
 	p.load.Add(r)
 	return err

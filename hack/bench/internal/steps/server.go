@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
@@ -69,6 +70,11 @@ func Serve(ctx context.Context, l net.Listener, arrivals io.Writer) error {
 	return fmt.Errorf("serve the steps: %w", err)
 }
 
+// SlowPath, appended to the base URL, makes each step take slowStep.
+const SlowPath = "/slow"
+
+const slowStep = 50 * time.Millisecond
+
 // DirectURL returns the URL of a step that calls the next step itself.
 func DirectURL(base string, step int) string { return base + "/direct/" + strconv.Itoa(step) }
 
@@ -84,6 +90,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
 	if step := stepOf(path); step > 0 {
 		s.serveStep(w, r, step, arrived)
+		return
+	}
+	if rest, ok := strings.CutPrefix(path, SlowPath); ok && stepOf(rest) > 0 {
+		time.Sleep(slowStep)
+		s.serveStep(w, r, stepOf(rest), arrived)
 		return
 	}
 	if rest, ok := strings.CutPrefix(path, "/direct"); ok && stepOf(rest) > 0 {
@@ -126,6 +137,9 @@ func (s *server) serveStep(w http.ResponseWriter, r *http.Request, step int, arr
 		return
 	}
 	s.setHeader(w.Header(), step, r.Header["Ce-Id"])
+	if key := r.Header["Ce-Partitionkey"]; key != nil { // not every contender carries the key by itself
+		w.Header()["Ce-Partitionkey"] = key
+	}
 	w.Header()["Content-Length"] = contentLength
 	s.record.answered(id, step)
 	_, _ = w.Write(s.data[step])

@@ -78,12 +78,24 @@ func (c natsCluster) prepare(ctx context.Context) error {
 	return streams.Err()
 }
 
+// probe also fails when a stream or consumer elects a second leader. Each has its own elections, and two servers that have lost each other
+// depose each other until the third wins. So Sidestep's streams can refuse writes while the probe's streams take them.
 func (c natsCluster) probe(through *machine, attempt func(func(context.Context) error) bool) {
 	js, err := connectNATS(through)
+	elections, elected := make(chan *nats.Msg, 256), map[string]bool{}
 	if err == nil {
 		defer js.Conn().Close()
+		_, err = js.Conn().ChanSubscribe("$JS.EVENT.ADVISORY.*.LEADER_ELECTED.>", elections)
 	}
 	for attempt(func(ctx context.Context) error {
+		for len(elections) > 0 {
+			group := (<-elections).Subject
+			if elected[group] {
+				through.t.Logf("%s   a second election: %s", now(), group)
+				return errors.New("a new leader was deposed")
+			}
+			elected[group] = true
+		}
 		for _, m := range c.servers {
 			if err == nil {
 				_, err = js.Publish(ctx, m.name, nil)

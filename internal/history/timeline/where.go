@@ -181,6 +181,9 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		return
 	case adminapi.ToStep:
 		w.see(h)
+		if h.Travel == adminapi.InPod {
+			w.last = nil // The previous step did answer, but only the sidecar saw that answer.
+		}
 		if h.Onward {
 			w.at[at] = &stay{since: h.End(), onward: h}
 			return

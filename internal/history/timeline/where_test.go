@@ -43,6 +43,9 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 	onward := call
 	onward.Status, onward.Answered, onward.Onward = 200, true, true
 	charged := adminapi.Hop{Leg: adminapi.ToStep, Travel: adminapi.ShortCircuited, Channel: "d", Subscription: "t", Step: "charge", Dest: "http://charge"}
+	inPod := charged
+	inPod.Travel, inPod.Answered, inPod.Onward = adminapi.InPod, true, true
+	sent := adminapi.Hop{Leg: adminapi.ToReply, Travel: adminapi.InPod, Channel: "d", Subscription: "t", Dest: "http://sink"}
 	spills := adminapi.Hop{Leg: adminapi.ToSpill, Travel: adminapi.ShortCircuited, Channel: "c", Subscription: "s", Dest: "n/c"}
 	kept := adminapi.Hop{Leg: adminapi.ToDeadLetter, Travel: adminapi.Stored, Channel: "c", Subscription: "s", Step: "price", Dest: "n/c//uid/dead-letters"}
 	sunk, dropped, redriven, circle := kept, kept, kept, kept
@@ -77,6 +80,7 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 	}{
 		{"ended by a step that others follow", eventWith(now, in, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
 		{"done", eventWith(now, in, onward, charged), idle, nil, []string{"done: it has reached its end; "}},
+		{"through a pod to the reply", eventWith(now, in, call, inPod, sent), idle, nil, []string{"done: it has reached its end; "}},
 		{"between two steps", eventWith(now, in, onward), idle, nil, []string{"under way: the answer of price goes on; "}},
 		{"in a circle", eventWith(now, in, onward), circling, nil, []string{"under way: the answer of price goes on; Triggers answer each other in a circle: n/s, n/t"}},
 		{"not called yet", eventWith(now, in), idle, nil, []string{"waiting: for price; 7 events wait there"}},

@@ -96,6 +96,11 @@ func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]a
 	if err != nil {
 		return nil, err
 	}
+	for i := range steps {
+		if s := &steps[i]; s.Apart != "" && s.Calls > 0 {
+			a.fail(terminal.Text(f.short(flowName(&s.Step)) + ": " + stepName(&s.Step) + " cannot share a pod: " + s.Apart))
+		}
+	}
 	return adviceOn(steps, seen.Events), nil
 }
 

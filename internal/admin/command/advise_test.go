@@ -100,6 +100,18 @@ func TestThereIsNoAdviceWhereNothingIsGained(t *testing.T) {
 	}
 }
 
+func TestAdviseNamesStepsThatCannotShareAPod(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
+		steps[0].Next, steps[1].Next, steps[1].Apart = "", "", "it has a limit"
+	})
+	for _, args := range [][]string{{"advise"}, {"advise", "photos", "--patch"}} {
+		if _, notes, _ := run(t, "kubectl-sidestep", f, args...); !strings.Contains(notes, "photos: caption cannot share a pod: it has a limit") {
+			t.Errorf("%v: got notes %q, want the step and the reason", args, notes)
+		}
+	}
+}
+
 func TestAPatchIsTheClustersOrALocalPod(t *testing.T) {
 	t.Parallel()
 	f := measuredFlow(t, nil)

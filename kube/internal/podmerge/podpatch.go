@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -149,19 +150,9 @@ func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
 		return b.String(), nil
 	}
 	b.WriteString("# 2. The Services lead there.\n")
+	shared := homes[0].service.Spec.Selector
 	for _, h := range homes[1:] {
-		selector := make(map[string]any)
-		for key := range h.service.Spec.Selector {
-			selector[key] = nil // delete the key, unless the next loop sets it again
-		}
-		for key, value := range homes[0].service.Spec.Selector {
-			selector[key] = value
-		}
-		patch, err := json.Marshal(map[string]any{"spec": map[string]any{"selector": selector, "ports": h.servicePorts()}})
-		if err != nil {
-			return "", err
-		}
-		fmt.Fprintf(&b, "%s patch service %s --type merge -p '%s'\n", kubectl, h.service.Name, patch)
+		fmt.Fprintf(&b, "%s %s\n", kubectl, patchService(h.service.Name, h.service.Spec.Selector, shared, h.servicePorts()))
 	}
 	b.WriteString("# 3. Their own pods are no longer needed, unless something else uses them.\n")
 	for _, m := range moved {
@@ -169,6 +160,28 @@ func (c colocation) move(ctx context.Context, homes []*member) (string, error) {
 			fmt.Fprintf(&b, "%s delete deployment %s\n", kubectl, m.deployment.Name)
 		}
 	}
-	b.WriteString(")\n# Change your own manifests likewise: to apply them as they are undoes this.\n")
+	b.WriteString(")\n# Change your own manifests likewise. To undo this, apply only your old Deployments, and then run:\n")
+	for _, m := range moved {
+		fmt.Fprintf(&b, "#   %s rollout status deployment/%s\n", kubectl, m.deployment.Name)
+	}
+	// "kubectl apply" would keep the selector keys and containers that the patches have added.
+	for _, h := range homes[1:] {
+		fmt.Fprintf(&b, "#   %s %s\n", kubectl, patchService(h.service.Name, shared, h.service.Spec.Selector, h.service.Spec.Ports))
+	}
+	revision, _ := strconv.Atoi(first.Annotations["deployment.kubernetes.io/revision"]) // 0 means the previous revision
+	fmt.Fprintf(&b, "#   %s rollout undo deployment/%s --to-revision=%d\n", kubectl, first.Name, revision)
 	return b.String(), nil
+}
+
+// patchService returns the kubectl arguments that replace a Service's selector and ports.
+func patchService(name string, from, to map[string]string, ports []corev1.ServicePort) string {
+	selector := make(map[string]any)
+	for key := range from {
+		selector[key] = nil // delete the key, unless the next loop sets it again
+	}
+	for key, value := range to {
+		selector[key] = value
+	}
+	patch, _ := json.Marshal(map[string]any{"spec": map[string]any{"selector": selector, "ports": ports}}) // cannot fail for these types
+	return fmt.Sprintf("patch service %s --type merge -p '%s'", name, patch)
 }

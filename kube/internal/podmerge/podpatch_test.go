@@ -131,6 +131,22 @@ func TestStepsMoveIntoThePodsOfTheFirst(t *testing.T) {
 	}
 }
 
+func TestTheScriptSaysHowToUndoIt(t *testing.T) {
+	t.Parallel()
+	s := newShop("resize", "caption")
+	s.services["resize"].Spec.Selector["tier"] = "steps"
+	s.deployments.Items[0].Annotations = map[string]string{"deployment.kubernetes.io/revision": "7"}
+	text, err := s.together(t, "shop/resize", "shop/caption")
+	want := `
+#   kubectl -n shop rollout status deployment/caption
+#   kubectl -n shop patch service caption --type merge -p '{"spec":{"ports":[{"port":80,"targetPort":"caption"}],"selector":{"app":"caption","tier":null}}}'
+#   kubectl -n shop rollout undo deployment/resize --to-revision=7
+`
+	if err != nil || !strings.HasSuffix(text, want) {
+		t.Errorf("got %v and\n%s\nwant it to end in%s", err, text, want)
+	}
+}
+
 func TestADeploymentStaysWhileAnotherServiceNeedsIt(t *testing.T) {
 	t.Parallel()
 	s := newShop("resize", "caption")

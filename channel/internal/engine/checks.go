@@ -26,6 +26,7 @@ var (
 		{"is it of a newer version than this process has?", asWork((*task).awaitVersion)},
 		{"has an edit left older events of its key elsewhere?", asWork((*task).awaitStrays)},
 		{"does an edit hide a call that was cut off?", asWork((*task).checkCutOffCall)},
+		{"does an edit hide a reply that was cut off?", asWork((*task).checkCutOffReply)},
 		{"does an edit send it elsewhere?", asWork((*task).leaveAfterEdit)},
 		{"is the step of another namespace?", asWork((*task).leaveNamespace)},
 	}

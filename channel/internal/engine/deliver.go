@@ -255,6 +255,8 @@ type sender struct {
 
 	queue      context.Context // ends a request's wait for the step's limit; nil unless the step is the runner's own
 	noIntentIn uint64          // the epoch of the table with which checkCutOffCall has found nothing
+
+	noReplyIntent bool // checkCutOffReply has found nothing
 }
 
 func (snd *sender) beginVisit(s *flow.Step, leg flow.Leg) bool {

@@ -57,3 +57,45 @@ func (t *task) checkCutOffCall(s *flow.Step) Outcome {
 	t.sender.noIntentIn = t.view.Epoch()
 	return Outcome{}
 }
+
+// checkCutOffReply dead-letters a redelivered event whose unrepeatable reply was cut off, if an edit has since replaced the reply, turned it
+// into a step or made it repeatable. It looks before any step runs, because an event that is stored anew no longer counts as redelivered.
+func (t *task) checkCutOffReply(s *flow.Step) Outcome {
+	if t.r.eng.intents == nil || t.in.ahead != nil || !t.in.rec.Redelivered || t.sender.noReplyIntent || s.Workflow != nil || s.Channel.Trigger != nil ||
+		t.at.Leg != flow.ToStep && t.at.Leg != flow.ToReply || s.StoppedHere() || flow.ContextIn(t.at.Event).Returning {
+		return Outcome{}
+	}
+	t.sender.noReplyIntent = true
+	last := t.exitStep(s)
+	if last == nil || isUnrepeatable(last, flow.ToReply) { // the next attempt at such a reply finds the intent
+		return Outcome{}
+	}
+	i := t.sender.newSinkIntent(s, flow.RunOf(t.at.Event).After(last).Key("reply"))
+	ctx, cancel := context.WithTimeout(t.r.work, ShortWait)
+	first, _ := t.r.eng.intents.read(ctx, i.note.intentName) // an outage of the store must not hold up every redelivery
+	if cancel(); first == nil {
+		return Outcome{}
+	}
+	if i.err = i.yieldTo(t.r.work, first); i.Waits() {
+		t.sender.noReplyIntent = false
+		return Outcome{Verdict: BackendAway} // wait in memory, so that the record still counts as redelivered
+	}
+	res := egress.Result{Err: fmt.Errorf("the flow's former reply: %w", errIntentCutOff), Body: []byte(errIntentCutOff.Error()), Attempts: 1}
+	// A nested flow returns only after its reply, so a finished reply does not prove that the outer flow has gone on.
+	if i.End(&res, false); errors.Is(i.err, ErrCopyFinished) && !IsNested(t.at.Event) {
+		return EndAs(flow.Repeated)
+	}
+	t.sender.noReplyIntent = false // look again if the task starts over
+	return FailedAt(s.Channel.URL, res)
+}
+
+// exitStep follows the answers from s to the step whose answer leaves the flow. It returns nil if there is no single such step.
+func (t *task) exitStep(s *flow.Step) *flow.Step {
+	for seen := map[*flow.Step]bool{}; s != nil && s.Exit() == ""; s = t.view.Step(s.ReplyChannel.Subscriptions[0].UID) {
+		if seen[s] || s.ReplyChannel == nil || len(s.ReplyChannel.Subscriptions) != 1 {
+			return nil
+		}
+		seen[s] = true
+	}
+	return s
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
 )
 
 // Config configures a Dispatcher. Backend, Sender and Key are required. All other fields have usable zero values.
@@ -33,6 +34,8 @@ type Config struct {
 	Pods Pods
 	// Secrets provides the secrets that workflows use in their calls. It may be nil.
 	Secrets Secrets
+	// Streams has the clients, logins and allowed servers of sources and sinks.
+	Streams driver.Config
 	// RunHistory provides the run history database. If nil, no history is recorded.
 	RunHistory history.Source
 	// OwnerOf returns the name and kind of the flow that a channel belongs to, for the run history. Set it to sequence.OwnerOf. If it is

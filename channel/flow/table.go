@@ -8,6 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // ShortCircuit says when an event may go from one step to the next without being stored.
@@ -158,6 +159,9 @@ type Subscription struct {
 	Workflow *Workflow `json:",omitempty"`
 	// Builtin, if set, is the kind of a step that the dispatcher runs itself, without Subscriber or Calls.
 	Builtin Kind `json:",omitempty"`
+	// Source is set if Builtin is ReadsStream, and Sink if it is WritesStream. A source's records go to the channel in Reply.
+	Source *stream.Source `json:",omitempty"`
+	Sink   *stream.Sink   `json:",omitempty"`
 	// AnswersWithin is how long the Subscriber has to post its answer to a callback link after responding with 202. Zero means
 	// that the Subscriber gets no link, and a 202 ends the flow.
 	AnswersWithin time.Duration `json:",omitempty"`

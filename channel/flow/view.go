@@ -161,7 +161,7 @@ func (v *View) ByName(namespace, channel string) *Channel {
 }
 
 func open(c *Channel) *Channel {
-	if c == nil || c.Draining || c.Closed || c.Trigger != nil {
+	if c == nil || c.Draining || c.Closed || c.Trigger != nil || c.IsSource() {
 		return nil
 	}
 	return c

@@ -22,6 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
 )
 
 // Config configures a Replica. Listen and Admin are required.
@@ -71,6 +72,8 @@ type Engine struct {
 	Servers *servers.View
 	// Secrets provides the secrets that workflows use in their calls. It may be nil.
 	Secrets channel.Secrets
+	// Streams has the clients, logins and allowed servers of sources and sinks.
+	Streams driver.Config
 	// RunHistory provides the run history database. If it is nil, run history is off.
 	RunHistory history.Source
 	// Settings are the initial settings; Use changes them.

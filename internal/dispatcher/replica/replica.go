@@ -123,6 +123,7 @@ func (r *Replica) Open(e Engine) (err error) {
 		Claims:    e.Claims,
 		Pods:      pods,
 		Secrets:   e.Secrets,
+		Streams:   e.Streams,
 		Tuning:    set.Tuning,
 		Window:    set.Window,
 		Observer:  &observer{Metrics: r.metrics, history: r.history, entered: e.Entered, circled: e.Circle},

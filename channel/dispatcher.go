@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
+	"github.com/sidestep-dev/sidestep/channel/internal/streams"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/waking"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
@@ -31,6 +32,7 @@ type Dispatcher struct {
 	recording *recording.Recorder
 	canceller *runs.Canceller
 	workflows *workflows.Runtime
+	streams   *streams.Runtime
 	applied   chan struct{} // signals a table change; capacity 1
 }
 
@@ -82,6 +84,9 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations, Waker: d.waker,
 	})
 	d.recording.Labeller = d.workflows
+	d.streams = streams.New(streams.Deps{
+		Config: c.Streams, Engine: eng, Backend: c.Backend, Tables: &eng.Tables, Claims: c.Claims, Budget: c.Budget, Observer: c.Observer, Logger: c.Logger,
+	})
 
 	eng.Start(hooks(d))
 	eng.Loop("cancellations", d.canceller.Load)
@@ -97,6 +102,8 @@ func (d *Dispatcher) hooks() engine.Hooks {
 			flow.RunsWorkflow: func(t engine.Task, s *flow.Step) engine.Outcome {
 				return d.workflows.Run(t, t.Budget(), t.Writer(), t.Reporter(), s)
 			},
+			flow.ReadsStream:  streams.Refuse,
+			flow.WritesStream: d.streams.Write,
 		},
 		Checks: []engine.Check{
 			{Name: "is its run cancelled?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.runs.Check(t, s) }},
@@ -136,6 +143,7 @@ func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 // an error if there were any. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once
 // all goroutines have exited. It does not close the Backend or the Sender.
 func (d *Dispatcher) Close(ctx context.Context) error {
+	defer d.streams.Stop()
 	defer d.workflows.Stop()
 	defer d.recording.Stop()
 	defer d.limits.Stop()

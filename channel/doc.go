@@ -1,4 +1,4 @@
-// Package channel delivers events. Its Dispatcher runs a Table of channels and subscriptions, using a core engine and six
+// Package channel delivers events. Its Dispatcher runs a Table of channels and subscriptions, using a core engine and seven
 // subsystems. This package only exports their public names and wires them together (dispatcher.go). The logic is in:
 //
 //	internal/workflows  runs a workflow as a step, including its calls and their authentication
@@ -6,6 +6,7 @@
 //	internal/recording  writes run history and emits lifecycle events
 //	internal/runs       finds and cancels runs
 //	internal/waits      waits for outside input: joins, late answers and workflow mailboxes
+//	internal/streams    reads and writes the user's own topics and streams
 //	internal/limits     enforces per-key rate and concurrency limits
 //	internal/engine     fetches, delivers, retries, orders, stores and acks events
 //

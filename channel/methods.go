@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -26,6 +27,7 @@ func (d *Dispatcher) AnswersLost() uint64 { return d.engine.AnswersLost() }
 func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	epoch, err := d.engine.Apply(t)
 	d.waker.Follow()
+	d.streams.Follow()
 	select {
 	case d.applied <- struct{}{}:
 	default:
@@ -343,3 +345,6 @@ func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *S
 
 // FlowsBehind counts the flows whose latest edit this process has not seen, and in which that held up an event in the last minute.
 func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }
+
+// StreamStatus returns the status of each sink, and of each source that this process reads, by channel ("namespace/name").
+func (d *Dispatcher) StreamStatus() map[string]stream.Status { return d.streams.Status() }

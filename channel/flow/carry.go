@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 const (
@@ -62,6 +63,8 @@ func (c *Channel) CarriesData() bool {
 	return false
 }
 
+const keyAttributes = "partitionkey," + stream.BinaryKeyAttribute
+
 // Carried lists the attributes that an answer inherits from its step's input, separated by commas. An Ordered channel adds the key to
 // Carry, or the order would end at the first step that does not copy the key.
 func (c *Channel) Carried() string {
@@ -69,9 +72,9 @@ func (c *Channel) Carried() string {
 	case !c.Ordered:
 		return c.Carry
 	case c.Carry == "":
-		return "partitionkey"
+		return keyAttributes
 	}
-	return c.Carry + ",partitionkey"
+	return c.Carry + "," + keyAttributes
 }
 
 // CarriedInPods lists the attributes that a sidecar must copy from each step's input to its answer, separated by commas.

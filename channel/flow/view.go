@@ -17,7 +17,8 @@ type View struct {
 	steps   map[string]*Step // keyed by Subscription.UID
 	brokers map[*Channel]*Broker
 	rows    rows
-	retains bool // some channel retains delivered events
+	sources []*Step // without the removed sources
+	retains bool    // some channel retains delivered events
 
 	behindApproval map[*Channel]bool
 	heldView       func() *View
@@ -121,6 +122,9 @@ func (v *View) addChannel(c *Channel, all rows) error {
 		one := &Step{Subscription: s, Channel: c, Kind: s.kind()}
 		if one.Kind == CallsURL {
 			one.Address = s.Subscriber.Display()
+		}
+		if s.Source != nil && !c.Draining && !c.Closed {
+			v.sources = append(v.sources, one)
 		}
 		all.join(one)
 		v.steps[s.UID] = one

@@ -83,6 +83,16 @@ func (s *Source) Group() string {
 	return cmp.Or(s.ConsumerGroup, "sidestep-source."+s.Namespace+"."+s.Name)
 }
 
+// SharesOffsets reports whether both sources commit the same offsets, so that each would skip records that only the other has stored.
+func (s *Source) SharesOffsets(other *Source) bool {
+	return (s.ConsumerGroup != "" || other.ConsumerGroup != "") && s.Group() == other.Group() &&
+		(s.IsNATS() && s.Stream == other.Stream || overlap(s.Topics, other.Topics)) && overlap(s.Servers(), other.Servers())
+}
+
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
+}
+
 // String names what the source reads, such as "topic orders".
 func (s *Source) String() string {
 	if s.IsNATS() {
@@ -109,7 +119,7 @@ func (s *Sink) String() string {
 
 // Feeds reports whether the source reads what s writes, as far as their specs tell.
 func (s *Sink) Feeds(source *Source) bool {
-	if !slices.ContainsFunc(s.Servers(), func(server string) bool { return slices.Contains(source.Servers(), server) }) {
+	if !overlap(s.Servers(), source.Servers()) {
 		return false
 	}
 	return slices.Contains(source.Topics, s.Topic) ||

@@ -118,7 +118,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 		ctx = backend.Pipelined(ctx, nil) // the next event of a batch could overtake this event in the later logs
 	}
 	for i := range to {
-		to[i].headers = reservation.appendTo(to[i].headers)
+		to[i].headers = reservation.inLogOf(to[i].channel).appendTo(to[i].headers)
 		// Delete the payload on failure only for the first write (i == 0). After that, a stored record refers to the payload.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err

@@ -43,6 +43,8 @@ type Reservation struct {
 	Caller, Proof string
 	// Optional lets the event proceed unchecked if the payload store is unavailable.
 	Optional bool
+
+	perLog bool // see inLogOf; it is not stored
 }
 
 // reservationHeader holds a record's Reservation. Older releases ignore it, and so deliver duplicates.

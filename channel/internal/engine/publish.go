@@ -37,6 +37,11 @@ const (
 // durable, or else the backend's error. If e was definitely not stored, its payload is deleted.
 func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event) error {
 	e, reservation := eng.beginRun(c, e, "")
+	return eng.publishRun(ctx, c, e, reservation)
+}
+
+// publishRun stores an event prepared by beginRun.
+func (eng *Engine) publishRun(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) error {
 	route, err := eng.enter(ctx, c, e, reservation)
 	if route != nil {
 		eng.routed(route)

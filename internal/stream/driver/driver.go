@@ -77,6 +77,8 @@ type Record struct {
 	Name string
 	// Event is always a valid event, with its data in memory.
 	Event *event.Event
+	// Wrapped is set unless the record itself is a CloudEvent.
+	Wrapped bool
 	// Invalid says why the record must become a dead letter. Event then wraps the record like plain bytes.
 	Invalid error
 	// HeadersOmitted is set if Event lacks some of the record's headers.

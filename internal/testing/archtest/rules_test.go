@@ -37,7 +37,7 @@ var (
 
 // subsystems lists the engine and its subsystems, lowest layer first.
 var subsystems = []string{
-	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
+	"channel/internal/engine", "channel/internal/limits", "channel/internal/streams", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/waking", "channel/internal/workflows",
 }
 
@@ -62,7 +62,7 @@ var rules = []rule{
 		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/channeltest", "channel/internal/enginetest"}, deep: true,
 		never: []string{"internal/..."}, unless: []string{
 			"internal/base/...", "internal/compare", "internal/history", "internal/natsserver", "internal/scope", "internal/trap",
-			"internal/webhook", "internal/workflow", "internal/workflow/internal/...",
+			"internal/stream", "internal/stream/driver", "internal/webhook", "internal/workflow", "internal/workflow/internal/...",
 		},
 	},
 	{
@@ -169,7 +169,7 @@ var rules = []rule{
 		except: []string{"channel/internal/channeltest", "channel/internal/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
-	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4), subsystemRule(5),
+	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4), subsystemRule(5), subsystemRule(6),
 	{
 		name:    "the engine imports nothing of workflows or joins",
 		instead: "put it into a subsystem, and ask that through engine.Hooks",
@@ -219,12 +219,12 @@ var rules = []rule{
 	{
 		name:    "what controller and dispatchers say to each other is theirs alone",
 		instead: "keep kube/internal/dispatcherstatus to types that need nothing",
-		of:      []string{"kube/internal/dispatcherstatus"}, deep: true, only: []string{std},
+		of:      []string{"kube/internal/dispatcherstatus"}, deep: true, only: []string{std, "internal/stream"},
 	},
 	{
 		name:    "what a dispatcher offers to who runs it can be asked for by a small program",
 		instead: "keep internal/admin/adminapi to types that need nothing: internal/dispatcher/replica does what they ask for",
-		of:      []string{"internal/admin/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/notation", "internal/base/budget", "internal/history", "sequence"},
+		of:      []string{"internal/admin/adminapi"}, deep: true, only: []string{std, "channel/letters/listed", "internal/base/notation", "internal/base/budget", "internal/history", "internal/stream", "sequence"},
 	},
 	{
 		name:    "the commands that ask a dispatcher do not know the engine",

@@ -27,6 +27,12 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 				"remove the channel, wait until it is drained, and add it again (events that cannot be delivered wait for it: "+
 				"--discard-removed drops them)", log)
 		}
+		if old != nil && old.IsSource() && c.IsSource() && !old.Draining {
+			if was, is := old.Subscriptions[0].Source, c.Subscriptions[0].Source; was.ConsumerGroup != is.ConsumerGroup && was.Group() != is.Group() {
+				return nil, fmt.Errorf("source %s/%s: spec.consumerGroup cannot change from %s, as records would be skipped or repeated; "+
+					"to read as another group, give the source another name too", is.Namespace, is.Name, was.Group())
+			}
+		}
 		next.Channels = append(next.Channels, s.joined(c, old, now, drain))
 	}
 	living := remover.FlowsOf(want)

@@ -74,7 +74,7 @@ func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
 	if c.Broker { // A Broker's subscription never has an address. Recognise it by the deadline that state.adopt sets.
 		return s.isHeld(sub.UID)
 	}
-	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil
+	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil && sub.Builtin == ""
 }
 
 // stateLog returns the name of the log that stores the state copy on the given backend, or "" if there is none.

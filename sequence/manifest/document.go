@@ -8,6 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -59,6 +60,8 @@ func kinds() map[string]kindOf {
 		sequence.SubscriptionKind: {[]string{sequence.MessagingVersion}, (*document).decodeSubscription},
 		sequence.SidestepKind:     {[]string{sequence.SidestepVersion}, (*document).decodeSidestepChannel},
 		workflowObjectKind:        {[]string{sequence.SidestepVersion}, (*document).decodeWorkflowObject},
+		stream.SourceKind:         {[]string{sequence.SidestepVersion}, (*document).decodeSource},
+		stream.SinkKind:           {[]string{sequence.SidestepVersion}, (*document).decodeSink},
 		localPodKind:              {[]string{localPodVersion}, (*document).decodeLocalPod},
 		serviceKind:               {[]string{"v1", servingVersion}, (*document).decodeService},
 		configMapKind:             {[]string{"v1"}, (*document).decodeConfigMap},
@@ -139,7 +142,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 	case d.apiVersion == "":
 		root.at("apiVersion").problem("is required")
 	case foreign(d.apiVersion, d.kind):
-		d.pass(kindAt, "is passed over: a %s does nothing here", d.kind)
+		d.pass(kindAt, "is passed over: a %s does nothing here%s", d.kind, streamHints[d.kind])
 	case ok:
 		apiVersionAt.problem("want %s for a %s, got %q", orList(k.versions), d.kind, d.apiVersion)
 	default:
@@ -147,7 +150,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 		for name := range kinds() {
 			names[name] = nil
 		}
-		kindAt.problem("unknown kind %q; known are Sequence, Parallel, Broker, Trigger, Subscription, Channel, SidestepChannel, SidestepWorkflow, LocalPod, Service and ConfigMap%s",
+		kindAt.problem("unknown kind %q; known are Sequence, Parallel, Broker, Trigger, Subscription, Channel, SidestepChannel, SidestepWorkflow, SidestepSource, SidestepSink, LocalPod, Service and ConfigMap%s",
 			kindAt.text(), suggestion(d.kind, names))
 	}
 }
@@ -213,7 +216,7 @@ func madeBy(root value) (maker string) {
 					Kind, Name string
 					Controller bool
 				}
-				if n.Decode(&o) == nil && o.Controller && (strings.Contains(o.APIVersion, "knative.dev/") || o.Kind == workflowObjectKind) {
+				if n.Decode(&o) == nil && o.Controller && (strings.Contains(o.APIVersion, "knative.dev/") || slices.Contains([]string{workflowObjectKind, stream.SourceKind, stream.SinkKind}, o.Kind)) {
 					maker = fmt.Sprintf("%s %q", o.Kind, o.Name)
 				}
 			}

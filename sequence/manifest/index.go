@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -100,6 +101,10 @@ func (s *Set) index(o TableOptions) *index {
 	for _, b := range s.brokers {
 		ix.referents[objectKey{sequence.BrokerKind, b.Namespace, b.Name}] = referent{channel: b.Namespace + "/" + b.ChannelName()}
 	}
+	for _, o := range slices.Concat(s.sources, s.sinks) {
+		delete(ix.referents, objectKey{sequence.SidestepKind, o.key.namespace, o.channel}) // a Subscription must not join the channel
+		ix.referents[o.key] = referent{channel: o.log()}
+	}
 	sharing := make(map[string]int) // number of Services at each server address
 	for _, svc := range s.services {
 		sharing[svc.server()]++
@@ -142,8 +147,8 @@ func (ix *index) find(r sequence.Ref, namespace string) referent {
 	}
 	versions, known := ix.versions[r.Kind]
 	switch {
-	case !known, r.Kind == sequence.SubscriptionKind, r.Kind == sequence.TriggerKind, r.Kind == configMapKind, r.Kind == localPodKind:
-		return referent{why: nowhere(kindPart, "a %q has no address here; refer to a Service, Broker, SidestepChannel, Channel, Sequence, Parallel or SidestepWorkflow, or use uri", r.Kind)}
+	case !known, r.Kind == sequence.SubscriptionKind, r.Kind == sequence.TriggerKind, r.Kind == configMapKind, r.Kind == localPodKind, r.Kind == stream.SourceKind:
+		return referent{why: nowhere(kindPart, "a %q has no address here; refer to a Service, Broker, SidestepChannel, Channel, Sequence, Parallel, SidestepWorkflow or SidestepSink, or use uri", r.Kind)}
 	case !slices.Contains(versions, r.APIVersion):
 		return referent{why: nowhere(apiVersionPart, "want %s for a %s, got %q", orList(versions), r.Kind, r.APIVersion)}
 	}

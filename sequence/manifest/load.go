@@ -332,6 +332,7 @@ func (l *loading) finish() (*Set, error) {
 	if !l.set.captured {
 		l.reportMissingAddresses()
 	}
+	l.checkSources()
 	l.texts, l.uses = nil, nil // the Set's workflows keep l alive
 	if len(l.problems) > 0 {
 		return nil, append(l.problems.sorted(l.files), l.skipped...) // a missing object may be in a skipped subfolder

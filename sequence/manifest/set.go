@@ -23,6 +23,8 @@ type Set struct {
 	sequences     []*sequence.Sequence
 	parallels     []*sequence.Parallel
 	workflows     []*workflowFile
+	sources       []*streamObject
+	sinks         []*streamObject
 	brokers       []*sequence.Broker
 	triggers      []*trigger
 	channels      []*sequence.Channel
@@ -80,6 +82,10 @@ func (s *Set) expand() ([]sequence.Channel, []sequence.Subscription) {
 		c, sub := w.expand()
 		channels, subs = append(channels, c), append(subs, sub)
 	}
+	for _, o := range slices.Concat(s.sources, s.sinks) {
+		c, sub := o.expand()
+		channels, subs = append(channels, c), append(subs, sub)
+	}
 	cs, ss := s.expandBrokers()
 	return append(channels, cs...), append(subs, ss...)
 }
@@ -126,6 +132,10 @@ func (l *loading) checkClashes() {
 		c, sub := w.expand()
 		claim(objectKey{WorkflowKind, w.Namespace, w.Name}, []sequence.Channel{c}, []sequence.Subscription{sub})
 	}
+	for _, o := range slices.Concat(l.set.sources, l.set.sinks) {
+		c, sub := o.expand()
+		claim(o.key, []sequence.Channel{c}, []sequence.Subscription{sub})
+	}
 	for _, b := range l.set.brokers {
 		c, _ := b.Expand()
 		claim(objectKey{sequence.BrokerKind, b.Namespace, b.Name}, []sequence.Channel{c}, nil)
@@ -148,6 +158,8 @@ func (s *Set) String() string {
 		{len(s.workflows), "workflow", "workflows"},
 		{len(s.brokers), "broker", "brokers"},
 		{len(s.triggers), "trigger", "triggers"},
+		{len(s.sources), "source", "sources"},
+		{len(s.sinks), "sink", "sinks"},
 		{len(s.channels), "channel", "channels"},
 		{len(s.subscriptions), "subscription", "subscriptions"},
 		{len(s.services), "service", "services"},

@@ -58,7 +58,7 @@ type Address struct {
 }
 
 // Table builds the table of all channels and their Subscriptions, sorted by name. It also returns the addresses of the declared
-// Sequences, Parallels, workflows, Brokers, Channels and SidestepChannels, sorted by kind in that order and then by namespace and
+// Sequences, Parallels, workflows, Brokers, Channels, SidestepChannels and sinks, sorted by kind in that order and then by namespace and
 // name. Each call returns a new table, which the caller owns.
 func (s *Set) Table(o TableOptions) (*flow.Table, []Address, error) {
 	if err := o.validate(); err != nil {
@@ -87,7 +87,7 @@ func (s *Set) Table(o TableOptions) (*flow.Table, []Address, error) {
 	b.route(byLog)
 	for i := range subs {
 		sub := &subs[i]
-		log := b.index.find(sub.Channel, sub.Namespace).channel
+		log := cmp.Or(b.index.find(sub.Channel, sub.Namespace).channel, sub.Namespace+"/"+sub.Channel.Name) // the index hides the channels of sources and sinks
 		out, err := b.subscription(sub, log)
 		if err != nil {
 			return nil, nil, fmt.Errorf("make table: subscription %s/%s: %w", sub.Namespace, sub.Name, err)
@@ -97,6 +97,7 @@ func (s *Set) Table(o TableOptions) (*flow.Table, []Address, error) {
 	if err := b.addWorkflows(byLog); err != nil {
 		return nil, nil, err
 	}
+	b.addStreams(byLog)
 	return t, b.addresses(), nil
 }
 
@@ -222,5 +223,10 @@ func (b *tableBuilder) addresses() []Address {
 		}
 		sortFrom(from)
 	}
+	from = len(as)
+	for _, o := range b.set.sinks {
+		as = append(as, Address{o.key.kind, o.key.namespace, o.key.name, b.url(o.key.namespace, o.channel)})
+	}
+	sortFrom(from)
 	return as
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Traps returns warnings about steps and annotations that are valid but probably mistakes, sorted by file and line.
-func (s *Set) Traps() (all Problems) {
+// view returns the indexed table of s, with made-up UIDs, or nil after an error.
+func (s *Set) view() *flow.View {
 	t, _, err := s.Table(TableOptions{UID: func(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }})
 	if err != nil {
 		return nil // running the Set will report the same error
@@ -24,7 +24,16 @@ func (s *Set) Traps() (all Problems) {
 	if err != nil {
 		return nil
 	}
-	for _, c := range t.Channels {
+	return v
+}
+
+// Traps returns warnings about steps and annotations that are valid but probably mistakes, sorted by file and line.
+func (s *Set) Traps() (all Problems) {
+	v := s.view()
+	if v == nil {
+		return nil
+	}
+	for _, c := range v.Table().Channels {
 		for _, sub := range c.Subscriptions {
 			for _, kind := range trap.InTable() {
 				if p, known := s.stepsAt[sub.FullName()]; known && trap.Has(v.Step(sub.UID), kind) {
@@ -34,7 +43,7 @@ func (s *Set) Traps() (all Problems) {
 			}
 		}
 	}
-	return slices.Concat(all, s.misplaced, s.unaddressed, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
+	return slices.Concat(all, s.misplaced, s.unaddressed, s.missedAnnotations(), s.missedRepeats(), s.unsyncedStore()).sorted(s.Files)
 }
 
 // missedRepeats warns if a workflow deduplicates events but its Broker does not. The workflow's setting covers only events posted directly

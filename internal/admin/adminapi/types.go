@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/letters/listed"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // The routes.
@@ -21,6 +22,7 @@ const (
 // Subscription is empty.
 type Step struct {
 	// Flow is the "namespace/name" of the step's flow, and Kind is its kind, such as Sequence. Both are empty for a standalone channel.
+	// A source or sink has only a Kind.
 	Flow string `json:"flow,omitempty"`
 	Kind string `json:"kind,omitempty"`
 	// Channel and Subscription are "namespace/name".
@@ -112,6 +114,8 @@ type Step struct {
 	Circle string `json:"circle,omitempty"`
 	// Full is the reason why the channel cannot store new events: a full disk or an exceeded quota.
 	Full string `json:"full,omitempty"`
+	// Stream is the status of a source or sink. Only the dispatcher that reads a source reports it.
+	Stream *stream.Status `json:"stream,omitempty"`
 	// NotReady says why the step's channel cannot work, and what to do. It is set only on a cluster.
 	NotReady string `json:"notReady,omitempty"`
 	// EditRefused says why the newest edit of the flow, the files or the settings is not in effect. It may have several lines.

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -148,6 +149,7 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 		if step.Problem != shared {
 			s.Printf("    %s\n", terminal.Text("problem: "+step.Problem)) // not truncated, because it may name the remedy
 		}
+		a.printStream(&step.Step)
 		for _, note := range remarks(step) {
 			s.Printf("    %s\n", a.uncut(terminal.Text(note), 4))
 		}
@@ -203,6 +205,28 @@ func (a *app) printAddressAndReadiness(steps []flowStep) {
 	}
 }
 
+// printStream prints the status of a source or sink. No line is cut, because it may name the remedy.
+func (a *app) printStream(step *adminapi.Step) {
+	s, status := a.screen, cmp.Or(step.Stream, new(stream.Status))
+	switch {
+	case step.Kind != stream.SourceKind:
+	case step.Stream != nil:
+		flow, _ := adminapi.FlowOf(step.Reply)
+		s.Printf("    has passed %s to %s\n", plural(status.Records, "record", "records"), terminal.Text(cmp.Or(flow, step.Reply, "its flow")))
+	case !step.Paused && !step.Removed:
+		s.Printf("    no dispatcher reads it now\n")
+	}
+	if p := status.Problem; p.Reason != "" {
+		s.Printf("    %s\n", s.Red(terminal.Text("waits ("+string(p.Reason)+"): "+p.Message)))
+	}
+	if status.Expired > 0 {
+		s.Printf("    %s\n", s.Red(plural(status.Expired, "record", "records")+" expired unread"))
+	}
+	if status.Warning != "" {
+		s.Printf("    %s\n", s.Yellow(terminal.Text(status.Warning)))
+	}
+}
+
 // backendOf describes the backend of the flow that steps[0] belongs to. If any of the flow's channels is being moved to another backend,
 // the text names both backends.
 func backendOf(steps []flowStep) string {
@@ -248,6 +272,12 @@ func (a *app) flowRow(step *flowStep, name int) string {
 	lag := short(step.Here())
 	if step.Problem != "" && step.Lag == 0 { // do not trust a lag of 0, because the backend may not have answered
 		lag = "?"
+	}
+	if step.Kind == stream.SourceKind { // its step sees only the invalid records
+		rate, failed, took, lag = "-", "-", "-", "?"
+		if step.Stream != nil && step.Stream.Lag != nil {
+			lag = short(*step.Stream.Lag)
+		}
 	}
 	paint := func(on bool, colour func(string) string, text string) string {
 		if on {

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // flowName returns the flow that a step is part of, or else its channel: "namespace/name".
@@ -67,6 +68,9 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 			all[i].Problem = cmp.Or(all[i].Problem, s.Problem)
 			all[i].StandIn = cmp.Or(all[i].StandIn, s.StandIn)
 			all[i].NotReady, all[i].EditRefused = cmp.Or(all[i].NotReady, s.NotReady), cmp.Or(all[i].EditRefused, s.EditRefused)
+			if all[i].Stream == nil || s.Stream != nil && !s.Stream.Ready() {
+				all[i].Stream = s.Stream
+			}
 			all[i].Full = cmp.Or(all[i].Full, s.Full)
 			all[i].Circle = cmp.Or(all[i].Circle, s.Circle)
 			all[i].RoundTrip = max(all[i].RoundTrip, s.RoundTrip)
@@ -186,6 +190,11 @@ func (a *app) flow(f *Fleet, all []adminapi.Step, name string) ([]adminapi.Step,
 	}
 	if len(found) > 0 {
 		return found, nil
+	}
+	for _, channel := range []string{stream.SourceChannel(name), stream.SinkChannel(name)} {
+		if slices.ContainsFunc(all, func(s adminapi.Step) bool { return strings.HasSuffix("/"+s.Channel, "/"+channel) }) {
+			return a.flow(f, all, channel)
+		}
 	}
 	where := ""
 	if f.Namespace != "" {

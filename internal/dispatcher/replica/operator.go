@@ -14,6 +14,7 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // operator serves the routes of adminapi.
@@ -58,8 +59,12 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 	o.uncountCancelled(ctx, statuses)
 	statuses = append(statuses, names...)
 	steps := make([]adminapi.Step, 0, len(statuses))
+	streams := o.Dispatcher.StreamStatus()
 	for i := range statuses {
 		step := stepOf(&statuses[i])
+		if status, has := streams[step.Channel]; has {
+			step.Stream = &status
+		}
 		if b, is := o.engine.Backend.(locator); is {
 			step.Backend, step.MovesTo = b.Location(step.Channel)
 		}
@@ -161,6 +166,11 @@ func stepOf(s *channel.Status) adminapi.Step {
 	step.Subscription, step.Name = sub.FullName(), timeline.StepName(sub.StepName())
 	if part := sub.PartName(); sub.Subscriber != nil && part != step.Name {
 		step.PartName = part
+	}
+	if sub.Source != nil {
+		step.Kind, step.URL = stream.SourceKind, ""
+	} else if sub.Sink != nil {
+		step.Kind = stream.SinkKind
 	}
 	if sub.Calls != "" {
 		flow, _ := adminapi.FlowOf(sub.Calls)

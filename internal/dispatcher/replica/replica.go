@@ -143,6 +143,7 @@ func (r *Replica) Open(e Engine) (err error) {
 	telemetry.Joins(r.Registry, r.Dispatcher)
 	telemetry.Wakings(r.Registry, r.Dispatcher)
 	telemetry.Shadows(r.Registry, r.Dispatcher)
+	r.Registry.MustRegister(telemetry.StreamMetrics(r.Dispatcher.StreamStatus))
 	r.standings = telemetry.NewSubscriptionMetrics(r.Registry, r.Dispatcher, r.history)
 	return nil
 }

@@ -617,7 +617,7 @@ view.addEventListener("change", event => {
   if (!(field instanceof HTMLInputElement || field instanceof HTMLSelectElement) || !field.dataset.look) return
   // A standalone channel is listed as a flow, but is filtered with the channel parameter.
   const flow = now.flows.find(f => f.name === field.value)
-  if (field.dataset.look === "flow") look(flow?.kind === "Channel" ? { channel: flow.name, flow: "" } : { flow: field.value, channel: "" })
+  if (field.dataset.look === "flow") look(flow && !flow.steps[0].flow ? { channel: flow.name, flow: "" } : { flow: field.value, channel: "" })
   else if (field.dataset.look === "period") look({ period: field.value, since: "", until: "" })
   else if (field.type === "datetime-local") look({ [field.dataset.look]: field.value && new Date(field.value).toISOString() })
   else if (field.dataset.look !== "label") look({ [field.dataset.look]: field.value.replaceAll(" ", "") })

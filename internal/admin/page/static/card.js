@@ -30,18 +30,22 @@ export function card(flow, how) {
   const whole = how.full || how.opened
   const workflow = flow.steps.find(s => s.workflow)?.subscription
   const notReady = flow.steps.find(s => s.notReady)?.notReady
+  const { stream } = flow.steps[0]
+  const isSource = flow.kind === "SidestepSource"
   const refused = flow.steps.find(s => s.editRefused)?.editRefused
   return h("section", { class: `flow level${flow.level}${whole ? "" : " line"}`, "data-key": key, "aria-label": `${flow.kind} ${flow.name}` },
     h("header", null,
       h("h2", null, how.full ? name : h("button", { type: "button", "data-do": "open", "data-flow": key, "aria-expanded": String(how.opened) }, name)),
       h("span", { class: "about" }, `${workflow ? "Workflow" : flow.kind} in ${flow.namespace}`, backend && `, backend ${backend}`, movesTo && h("span", { class: "warn" }, `, moving to ${movesTo}`)),
-      whole && h("button", { type: "button", class: "plain", "data-do": "post", "data-flow": key, "aria-expanded": String(how.posting) }, "Send an event"),
+      whole && !isSource && h("button", { type: "button", class: "plain", "data-do": "post", "data-flow": key, "aria-expanded": String(how.posting) }, "Send an event"),
       !whole && h("span", { class: "dots", "aria-hidden": "true" }, flow.steps.slice(0, 12).map(s => h("i", { class: `level${state(s).level}` }))),
-      h("span", { class: "numbers" },
+      isSource ? h("span", { class: "numbers" }, stream?.lag === undefined ? "lag unknown" : `${count(stream.records ?? 0, "record")} read, lag ${stream.lag}`) : h("span", { class: "numbers" },
         lag > 0 && h("span", null, count(lag, "waits", "wait")),
         busiest.rate > 0 && bars(busiest.recent, 84, 20),
         (busiest.rate > 0 || !lag) && h("span", null, busiest.rate ? rateOf(busiest) : "quiet"))),
     notReady && h("p", { class: "condition", "data-key": "not ready" }, h("strong", null, "Not ready: "), notReady),
+    stream?.problem && h("p", { class: "condition", "data-key": "waits" }, h("strong", null, `Waits (${stream.problem.reason}): `), stream.problem.message),
+    stream?.warning && h("p", { class: "condition", "data-key": "warning" }, h("strong", null, "Warning: "), stream.warning),
     refused && h("p", { class: "condition", "data-key": "refused" }, h("strong", null, "An edit is not in effect: "), refused),
     whole && how.posting && postTo(flow, how.cluster),
     whole && draw(flow, how.width, how.chosen),

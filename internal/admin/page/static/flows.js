@@ -8,7 +8,7 @@ const late = 60e3
 /** @param {Step} s */
 function stepName(s) {
   if (s.destination) return s.name || place(s.destination)
-  if (s.workflow) return s.name || lastName(s.channel)
+  if (s.workflow || s.kind === "SidestepSource" || s.kind === "SidestepSink") return s.name || lastName(s.channel)
   if (s.callsFlow) return s.name || lastName(s.callsFlow)
   if (isHub(s)) return "to each Trigger"
   if (s.reply) return "straight to " + place(s.reply)
@@ -97,7 +97,10 @@ export function state(s) {
   if (s.problem) return { level: 2, note: "cannot receive" }
   if (s.notReady) return { level: 2, note: "not ready" }
   if (s.paused) return { level: 1, note: s.lag ? `paused, ${count(s.lag, "waits", "wait")}` : "paused" }
+  if (s.stream?.problem) return s.stream.problem.reason === "FlowFull" ? { level: 1, note: "its flow is full" } : { level: 2, note: "not ready" }
+  if (s.stream?.expired) return { level: 1, note: `${count(s.stream.expired, "record")} expired` }
   if (s.circle) return { level: 2, note: "in a circle" }
+  if (s.kind === "SidestepSource") return s.deadLetters ? { level: 1, note: count(s.deadLetters, "dead letter") } : { level: 0, note: "" }
   if (s.calls && s.failed / s.calls >= 0.05) return { level: 2, note: `${percent(s.failed, s.calls)} failed` }
   if (behind) return { level: 2, note: `${count(s.lag, "waits", "wait")}, for ${age(since(s.oldest ?? ""))}` }
   if (s.attempts.length && since(s.attempts[0].since) > late) return { level: 2, note: "hangs" }

@@ -34,6 +34,7 @@ interface Step {
   circle?: string
   servers?: { target?: string, byUrl?: string, warning?: string, pods?: { name: string, calls: number, rate: number, leftOut?: string }[] }[]
   standIn?: string
+  stream?: { problem?: { reason: string, message: string }, lag?: number, records?: number, expired?: number, warning?: string }
   notReady?: string
   editRefused?: string
   problem?: string

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // Backend is one process's connection to a Kafka cluster.

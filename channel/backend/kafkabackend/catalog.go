@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // catalog is the list of all logs and groups. It is stored in a compacted topic with one partition. Every process reads that topic, so all

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // Config configures a Backend. Only Brokers is required; all other fields have sensible defaults.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/segmentio/kafka-go"
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // cursor reads one partition for a group, and tracks which records are acked.

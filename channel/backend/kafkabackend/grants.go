@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/segmentio/kafka-go"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // grantReader fetches records for one of our subscriptions when another process leads the consumer group. The leader decides which records

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // envelope is a batch of messages from one process. It is one record in the fleet topic, through which the processes coordinate.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // A log can override the replicas and retention for itself, its partitions and its side logs. The overrides are stored in the

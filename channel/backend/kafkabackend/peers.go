@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // peers connects this process to the other processes that share its consumer groups. They exchange messages through a coordination topic,

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 

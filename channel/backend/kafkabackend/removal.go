@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // Kafka keeps a record for as long as the topic's retention says, whether it was read or not. This file deletes the records that

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // Kafka deletes the offsets of a group that has not committed for offsets.retention.minutes, a week by default. A running process prevents

@@ -12,8 +12,8 @@ import (
 	"github.com/segmentio/kafka-go/protocol/incrementalalterconfigs"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 // Seal implements backend.Admin. It sets the topic's max.message.bytes so low that the brokers reject every record. It updates

@@ -13,8 +13,8 @@ import (
 	"github.com/segmentio/kafka-go/protocol/deletetopics"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
-	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
 const (

@@ -61,7 +61,7 @@ var rules = []rule{
 		instead: "declare an interface in channel, and implement it in internal/dispatcher",
 		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/channeltest", "channel/internal/enginetest"}, deep: true,
 		never: []string{"internal/..."}, unless: []string{
-			"internal/base/...", "internal/compare", "internal/history", "internal/natsserver", "internal/scope", "internal/trap",
+			"internal/base/...", "internal/compare", "internal/history", "internal/kafka/transport", "internal/natsserver", "internal/scope", "internal/trap",
 			"internal/stream", "internal/stream/driver", "internal/webhook", "internal/workflow", "internal/workflow/internal/...",
 		},
 	},
@@ -112,7 +112,7 @@ var rules = []rule{
 		of:      []string{"channel/backend/..."}, deep: true, never: []string{
 			"channel", "channel/event/...", "channel/egress/...", "channel/ingress/...",
 			"sequence/...", "claimcheck/...", "colocate/...", "internal/...",
-		}, unless: []string{"internal/base/sleep", "internal/base/notation", "internal/base/textfile", "internal/natsserver", "internal/testing/await"},
+		}, unless: []string{"internal/base/sleep", "internal/base/notation", "internal/base/textfile", "internal/kafka/transport", "internal/natsserver", "internal/testing/await"},
 	},
 	{
 		name:    "the changes to the NATS server know nothing of ours",
@@ -127,7 +127,7 @@ var rules = []rule{
 	{
 		name:    "the Kafka transport knows nothing of groups, catalog or channels",
 		instead: "keep it to brokers, topics and records: kafkabackend knows what they are for",
-		of:      []string{"channel/backend/kafkabackend/internal/transport"}, deep: true,
+		of:      []string{"internal/kafka/transport"}, deep: true,
 		never: dataPlane, unless: []string{"channel/backend", "internal/base/notation", "internal/base/textfile", "internal/base/sleep"}, // channel/backend is needed for Record and the error values
 	},
 	{
@@ -315,9 +315,9 @@ var rules = []rule{
 		never: []string{"internal/testing/kafkabroker/...", "internal/testing/freeport"},
 	},
 	{
-		name:    "Kafka's client library stays in the Kafka backend",
+		name:    "Kafka's client library stays in the Kafka backend, transport and driver",
 		instead: "say it in terms of channel/backend",
-		of:      []string{"..."}, except: []string{"channel/backend/kafkabackend/..."}, never: []string{"github.com/segmentio/kafka-go/..."},
+		of:      []string{"..."}, except: []string{"channel/backend/kafkabackend/...", "internal/kafka/transport", "internal/stream/kafkastream"}, never: []string{"github.com/segmentio/kafka-go/..."},
 	},
 	{
 		name:    "a program that runs files compiles only the clients that it names",

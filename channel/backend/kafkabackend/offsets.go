@@ -12,20 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 )
 
-// atCoordinator calls the given function with the broker that coordinates a consumer group, and retries on transient errors.
-func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*transport.Broker) error) error {
-	return b.cluster.Retry(ctx, "", func() error {
-		at, err := b.cluster.Coordinator(ctx, group)
-		if err == nil {
-			err = do(at)
-		}
-		if err != nil {
-			b.cluster.ForgetCoordinator(group)
-		}
-		return err
-	})
-}
-
 // commitPositions commits a group's offsets. Only the group's leader may call it, but Kafka cannot enforce that, because we do not use its
 // group membership. A late commit by a former leader loses nothing, since it covers only acked records. At worst it causes redeliveries.
 func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntry, at map[int32]position) error {
@@ -36,7 +22,7 @@ func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntr
 		})
 	}
 	group := b.groupOf(g)
-	return b.atCoordinator(ctx, group, func(at *transport.Broker) error {
+	return b.cluster.AtCoordinator(ctx, group, func(at *transport.Broker) error {
 		answer, err := at.Call(ctx, &offsetcommit.Request{
 			GroupID: group, GenerationID: -1, RetentionTimeMs: -1, Topics: []offsetcommit.RequestTopic{t},
 		})
@@ -66,7 +52,7 @@ func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n i
 		t.PartitionIndexes = append(t.PartitionIndexes, int32(i))
 	}
 	group := b.groupOf(g)
-	err := b.atCoordinator(ctx, group, func(c *transport.Broker) error {
+	err := b.cluster.AtCoordinator(ctx, group, func(c *transport.Broker) error {
 		missing = make(map[int32]bool, n)
 		for i := range at {
 			missing[int32(i)] = true

@@ -81,9 +81,20 @@ type Record struct {
 	headers    []wireHeader
 }
 
+// Headers yields the names and values of the record's headers, as they are on the wire.
+func (w *Record) Headers(yield func(name, value []byte) bool) {
+	for _, h := range w.headers {
+		if !yield(h.name, h.value) {
+			return
+		}
+	}
+}
+
 // BatchReader walks the batches of a fetched record set.
 type BatchReader struct {
-	Err    error
+	Err error
+	// Meter, if set, wraps the decompressor of each batch, so that the caller can account for the memory.
+	Meter  func(io.Reader) io.Reader
 	unread []byte
 
 	// The following fields describe the current batch, and are set by Next.
@@ -106,6 +117,9 @@ func ReadBatches(records []byte) BatchReader { return BatchReader{unread: record
 
 // Next advances to the next batch. It returns false if that batch is incomplete, which happens when a broker truncates the last batch.
 func (r *BatchReader) Next() bool {
+	if r.Err == nil && len(r.unread) > batchMagicAt && r.unread[batchMagicAt] != 2 { // older formats can be shorter than a batch's header
+		r.Err = fmt.Errorf("version %d: %w", r.unread[batchMagicAt], errBatch)
+	}
 	if r.Err != nil || len(r.unread) < BatchHeaderBytes {
 		return false
 	}
@@ -113,8 +127,8 @@ func (r *BatchReader) Next() bool {
 	if length > int64(len(r.unread)) {
 		return false
 	}
-	if length < BatchHeaderBytes || r.unread[batchMagicAt] != 2 {
-		r.Err = fmt.Errorf("%d bytes, version %d: %w", length, r.unread[batchMagicAt], errBatch)
+	if length < BatchHeaderBytes {
+		r.Err = fmt.Errorf("%d bytes: %w", length, errBatch)
 		return false
 	}
 	b := r.unread[:length]
@@ -136,12 +150,12 @@ func (r *BatchReader) Next() bool {
 		r.Err = fmt.Errorf("offsets %d to %d, %d records: %w", r.First, r.Last, r.left, errBatch)
 		return false
 	}
-	r.records, r.Err = inflate(b[BatchHeaderBytes:], r.attributes)
+	r.records, r.Err = r.inflate(b[BatchHeaderBytes:])
 	return r.Err == nil
 }
 
-func inflate(b []byte, attributes int16) ([]byte, error) {
-	c := compress.Compression(attributes & attrCompression)
+func (r *BatchReader) inflate(b []byte) ([]byte, error) {
+	c := compress.Compression(r.attributes & attrCompression)
 	if c == 0 {
 		return b, nil
 	}
@@ -151,7 +165,11 @@ func inflate(b []byte, attributes int16) ([]byte, error) {
 	}
 	d := codec.NewReader(bytes.NewReader(b))
 	defer d.Close()
-	plain, err := io.ReadAll(io.LimitReader(d, maxInflated+1))
+	limited := io.LimitReader(d, maxInflated+1)
+	if r.Meter != nil {
+		limited = r.Meter(limited)
+	}
+	plain, err := io.ReadAll(limited)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", errors.Join(err, errBatch))
 	}

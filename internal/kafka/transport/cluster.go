@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"github.com/segmentio/kafka-go/protocol"
 	"github.com/segmentio/kafka-go/protocol/findcoordinator"
 	"github.com/segmentio/kafka-go/protocol/metadata"
+	"github.com/segmentio/kafka-go/sasl"
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -87,6 +89,10 @@ type Options struct {
 	Login       Login
 	Timeout     time.Duration // timeout of one request to a broker
 	Compression string        // codec for produced batches; see CodecOf
+
+	// TLSConfig and SASL are the alternatives to TLS and Login for credentials that are in memory.
+	TLSConfig *tls.Config
+	SASL      sasl.Mechanism
 }
 
 // New returns a Cluster. It checks that the files named in o are readable, but does not connect yet. The Cluster's goroutines run
@@ -231,7 +237,10 @@ func (c *Cluster) Refresh(ctx context.Context, topic string) ([]int32, error) {
 	if w.err != nil {
 		return nil, w.err
 	}
-	return c.KnownLeaders(topic), nil
+	if leaders := c.KnownLeaders(topic); leaders != nil {
+		return leaders, nil
+	}
+	return c.Refresh(ctx, topic) // another goroutine has called Forget meanwhile
 }
 
 // RefreshAll is Refresh for many topics at once. Topics without an answer keep their cached metadata.
@@ -410,6 +419,20 @@ func (c *Cluster) Coordinator(ctx context.Context, group string) (*Broker, error
 	}
 	c.coordinators[group] = f.NodeID
 	return b, nil
+}
+
+// AtCoordinator calls the given function with the broker that coordinates a consumer group, and retries on transient errors.
+func (c *Cluster) AtCoordinator(ctx context.Context, group string, do func(*Broker) error) error {
+	return c.Retry(ctx, "", func() error {
+		at, err := c.Coordinator(ctx, group)
+		if err == nil {
+			err = do(at)
+		}
+		if err != nil {
+			c.ForgetCoordinator(group)
+		}
+		return err
+	})
 }
 
 func (c *Cluster) ForgetCoordinator(group string) {

@@ -19,10 +19,14 @@ import (
 // Encoding a record and decoding it again gives exactly the original. When we read another client's record, "ce_name" headers become
 // "ce-name" headers, and ordinary headers stay as they are.
 
-// appendEvent appends r to a batch. delta is the record's index in the batch.
-func appendEvent(dst []byte, delta int, r *backend.Record) []byte {
+// appendEvent appends r to a batch. delta is the record's index in the batch. If null is set, empty data is written as a null value.
+func appendEvent(dst []byte, delta int, r *backend.Record, null bool) []byte {
+	length := int64(len(r.Data))
+	if null && length == 0 {
+		length = -1
+	}
 	n := 1 + 1 + varintSize(int64(delta)) + keySize(r.Key) +
-		varintSize(int64(len(r.Data))) + len(r.Data) + varintSize(int64(len(r.Header)))
+		varintSize(length) + len(r.Data) + varintSize(int64(len(r.Header)))
 	for i := range r.Header {
 		n += headerSize(&r.Header[i])
 	}
@@ -34,7 +38,7 @@ func appendEvent(dst []byte, delta int, r *backend.Record) []byte {
 	} else {
 		dst = appendString(dst, r.Key)
 	}
-	dst = binary.AppendVarint(dst, int64(len(r.Data)))
+	dst = binary.AppendVarint(dst, length)
 	dst = append(dst, r.Data...)
 	dst = binary.AppendVarint(dst, int64(len(r.Header)))
 	for i := range r.Header {

@@ -13,8 +13,8 @@ import (
 func roundTrip(t *testing.T, r *backend.Record) (Record, backend.Record) {
 	t.Helper()
 	b := BeginBatch(nil)
-	b = appendEvent(b, 0, &backend.Record{Data: []byte("another")})
-	b = appendEvent(b, 1, r)
+	b = appendEvent(b, 0, &backend.Record{Data: []byte("another")}, false)
+	b = appendEvent(b, 1, r, false)
 	EndBatch(b, 0, 2, 1700000000000)
 	read := ReadBatches(b)
 	if !read.Next() {
@@ -90,7 +90,7 @@ func FuzzRecord(f *testing.F) {
 		r := &backend.Record{Key: key, Data: data, Header: []backend.Header{{Name: name1, Value: value1}, {Name: name2, Value: value2}}}
 		_, back := roundTrip(t, r)
 		checkSame(t, &back, r)
-		n := len(appendEvent(nil, 0, r))
+		n := len(appendEvent(nil, 0, r, false))
 		if limit := r.Size() + 64; n > limit {
 			t.Errorf("a record of %d bytes takes %d, which max.message.bytes does not allow for", r.Size(), n)
 		}
@@ -100,7 +100,7 @@ func FuzzRecord(f *testing.F) {
 // FuzzBatch parses arbitrary bytes as record batches, as a faulty or fake broker might send them.
 func FuzzBatch(f *testing.F) {
 	b := BeginBatch(nil)
-	b = appendEvent(b, 0, &backend.Record{Key: "k", Header: []backend.Header{{Name: "ce-a", Value: "b"}}, Data: []byte("d")})
+	b = appendEvent(b, 0, &backend.Record{Key: "k", Header: []backend.Header{{Name: "ce-a", Value: "b"}}, Data: []byte("d")}, false)
 	EndBatch(b, 0, 1, 1)
 	f.Add(b, false)
 	f.Add(append(b, b...), true)

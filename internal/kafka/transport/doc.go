@@ -1,6 +1,6 @@
 // Package transport talks to the brokers of a Kafka cluster: it connects and logs in, finds leaders
-// and coordinators, and stores and fetches records. Package kafkabackend gives topics and records
-// their meaning.
+// and coordinators, and stores and fetches records. Packages kafkabackend and kafkastream give topics
+// and records their meaning.
 //
 //	Cluster ---> Broker ---> 4 connections for short requests
 //	   |            |------> producer: batches the waiting records, with up to 2 requests in flight

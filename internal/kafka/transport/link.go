@@ -23,6 +23,12 @@ import (
 // maxResponse limits the size of a broker's answer.
 const maxResponse = 256 << 20
 
+// Errors of a connection's start: the TLS handshake has failed, or the broker has hung up on plain text.
+var (
+	ErrTLS        = errors.New("TLS")
+	ErrMayWantTLS = errors.New("the broker may want TLS")
+)
+
 // link is one connection to one broker, for one goroutine at a time. It is closed after any
 // error.
 type link struct {
@@ -49,6 +55,12 @@ type dialer struct {
 
 func newDialer(o *Options) (*dialer, error) {
 	d := &dialer{dial: o.Dial, client: "sidestep", timeout: o.Timeout}
+	if c := o.TLSConfig; c != nil {
+		d.tls = func() (*tls.Config, error) { return c.Clone(), nil }
+	}
+	if m := o.SASL; m != nil {
+		d.sasl = func() (sasl.Mechanism, error) { return m, nil }
+	}
 	if o.TLS != nil {
 		d.tls = o.TLS.Config
 		if _, err := d.tls(); err != nil {
@@ -99,14 +111,14 @@ func (l *link) open(ctx context.Context, d *dialer, address string) error {
 		c.ServerName, _, _ = net.SplitHostPort(address)
 		t := tls.Client(l.conn, c)
 		if err := t.HandshakeContext(ctx); err != nil {
-			return fmt.Errorf("TLS: %w", err)
+			return fmt.Errorf("%w: %w", ErrTLS, err)
 		}
 		l.conn = t
 	}
 	l.r = bufio.NewReaderSize(l.conn, 32<<10)
 	m, err := l.roundTrip(ctx, &apiversions.Request{})
 	if d.tls == nil && hungUp(err) {
-		return fmt.Errorf("%w; the broker may want TLS: set tls, where tls: {} trusts the system's authorities", err)
+		return fmt.Errorf("%w; %w: set tls, where tls: {} trusts the system's authorities", err, ErrMayWantTLS)
 	}
 	if err != nil {
 		return err
@@ -208,17 +220,18 @@ func (l *link) roundTrip(ctx context.Context, msg protocol.Message) (protocol.Me
 	if err != nil {
 		return nil, l.failed(ctx, err)
 	}
-	id, answer, err := protocol.ReadResponse(l.r, msg.ApiKey(), version)
-	if err == nil && id != l.last {
-		err = errOutOfStep
+	// kafka-go would read the greeting of another kind of server as lengths, and allocate gigabytes.
+	if _, err := l.awaitAnswer(ctx); err != nil {
+		return nil, err
 	}
+	_, answer, err := protocol.ReadResponse(l.r, msg.ApiKey(), version)
 	if err != nil {
 		return nil, l.failed(ctx, err)
 	}
 	return answer, nil
 }
 
-var errOutOfStep = errors.New("an answer to another request")
+var errOutOfStep = errors.New("an answer to another request, or from a server that is no Kafka broker")
 
 // raw is like roundTrip, but returns the response unparsed. The bytes are valid until the next call.
 func (l *link) raw(ctx context.Context, msg protocol.Message) ([]byte, error) {
@@ -229,16 +242,32 @@ func (l *link) raw(ctx context.Context, msg protocol.Message) ([]byte, error) {
 	return l.receive(ctx)
 }
 
+// answerHeaderBytes is the size of an answer's length and correlation id.
+const answerHeaderBytes = 8
+
+// awaitAnswer checks the header of the next answer without consuming it, and returns the size of the rest.
+func (l *link) awaitAnswer(ctx context.Context) (int, error) {
+	head, err := l.r.Peek(answerHeaderBytes)
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil {
+		return 0, l.failed(ctx, err)
+	}
+	n := int(int32(binary.BigEndian.Uint32(head))) - 4
+	if id := int32(binary.BigEndian.Uint32(head[4:])); id != l.last || n < 0 || n > maxResponse {
+		return 0, l.failed(ctx, errOutOfStep)
+	}
+	return n, nil
+}
+
 // receive returns the bytes of an answer, without its header.
 func (l *link) receive(ctx context.Context) ([]byte, error) {
-	var head [8]byte
-	if _, err := io.ReadFull(l.r, head[:]); err != nil {
-		return nil, l.failed(ctx, err)
+	n, err := l.awaitAnswer(ctx)
+	if err != nil {
+		return nil, err
 	}
-	n := int(int32(binary.BigEndian.Uint32(head[:]))) - 4
-	if id := int32(binary.BigEndian.Uint32(head[4:])); id != l.last || n < 0 || n > maxResponse {
-		return nil, l.failed(ctx, errOutOfStep)
-	}
+	_, _ = l.r.Discard(answerHeaderBytes)                     // cannot fail after Peek
 	if cap(l.buf) < n || (cap(l.buf) > 1<<20 && n < 64<<10) { // the buffer is too small, or much too large after one large answer
 		l.buf = make([]byte, n+n/4)
 	}

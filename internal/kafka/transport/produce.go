@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -35,6 +36,7 @@ type pendingWrite struct {
 	Partition
 	record *backend.Record // an event to encode; nil if batch is set
 	batch  []byte          // an encoded batch; nil if record is set
+	null   bool            // empty data is written as a null value
 	size   int
 	alone  bool   // must be the only record of its batch
 	sent   func() // nil unless the record is pipelined; see backend.Pipelined
@@ -187,7 +189,7 @@ func (p *producer) encode(l *produceRequest) {
 				if len(kept) == 0 {
 					l.buf = BeginBatch(l.buf)
 				}
-				l.buf = appendEvent(l.buf, len(kept), w.record)
+				l.buf = appendEvent(l.buf, len(kept), w.record, w.null)
 			}
 			w.release()
 			kept = append(kept, w)
@@ -407,4 +409,17 @@ func (c *Cluster) ProduceBatch(ctx context.Context, to Partition, batch []byte) 
 		return 0, 0, err
 	}
 	return w.offset, w.time, nil
+}
+
+// ProduceNullable is like Produce, for topics that may be compacted. If null is set, a record without data is a tombstone. The error
+// wraps kafka.InvalidRecord only if the broker refuses this very record.
+func (c *Cluster) ProduceNullable(ctx context.Context, to Partition, r *backend.Record, null bool) error {
+	write := func(alone bool) error {
+		return c.write(ctx, &pendingWrite{Partition: to, record: r, null: null, size: r.Size() + recordOverhead, alone: alone})
+	}
+	err := write(false)
+	if errors.Is(err, kafka.InvalidRecord) || errors.Is(err, kafka.RecordListTooLarge) { // the broker has refused the whole batch
+		return write(true)
+	}
+	return err
 }

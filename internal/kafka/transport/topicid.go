@@ -17,8 +17,8 @@ const metadataWithIDs = 12
 
 var errMetadata = errors.New("malformed answer about a topic")
 
-// topicID returns the ID of p's topic. It queries the partition's leader, because other brokers may have stale metadata.
-func (c *Cluster) topicID(ctx context.Context, p Partition) (id TopicID, err error) {
+// TopicID returns the ID of p's topic. It queries the partition's leader, because other brokers may have stale metadata.
+func (c *Cluster) TopicID(ctx context.Context, p Partition) (id TopicID, err error) {
 	b, err := c.Leader(ctx, p)
 	if err != nil {
 		return id, err

@@ -73,7 +73,7 @@ func (t *TopicReader) sync() error {
 	if err == nil && id != (TopicID{}) {
 		// The end offset is meaningless if the topic was recreated. So after reading the offset, check that the topic's ID is unchanged.
 		var now TopicID
-		if now, err = t.c.topicID(t.c.life, t.Partition); err == nil && now != id {
+		if now, err = t.c.TopicID(t.c.life, t.Partition); err == nil && now != id {
 			err = errReplaced
 		}
 	}

@@ -347,13 +347,13 @@ var rules = []rule{
 		instead: "import it from a _test.go file",
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
-			"internal/testing/historytest", "internal/testing/postgrestest", "internal/testing/roletest",
+			"internal/testing/drivertest", "internal/testing/historytest", "internal/testing/postgrestest", "internal/testing/roletest",
 			"channel/internal/channeltest", "channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // package panics checks whether it runs in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
-			"internal/testing/historytest", "internal/testing/postgrestest", "internal/testing/roletest",
+			"internal/testing/drivertest", "internal/testing/historytest", "internal/testing/postgrestest", "internal/testing/roletest",
 			"channel/internal/channeltest", "channel/internal/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},

@@ -100,6 +100,33 @@ spec:
       annotations:
         summary: 'an edit of {{ if $labels.channel }}{{ $labels.namespace }}/{{ $labels.channel }}{{ else }}the files or of config-sidestep{{ end }} is not in effect'
         action: '"kubectl sidestep flows -A" says why: correct or undo the edit'
+    - alert: SidestepStreamNotReady
+      expr: max by (namespace, channel, reason) (sidestep_stream_problem{reason!="FlowFull"}) > 0
+      for: 5m
+      labels: {severity: critical}
+      annotations:
+        summary: '{{ $labels.namespace }}/{{ $labels.channel }} cannot use its topic or stream ({{ $labels.reason }})'
+        action: '"kubectl sidestep flows -n {{ $labels.namespace }}" says why, and what to do'
+    - alert: SidestepSourceBehind
+      expr: |
+        max by (namespace, channel) (sidestep_stream_lag_records) > 10000
+          or max by (namespace, channel) (sidestep_stream_lag_records) > 0
+          and max by (namespace, channel) (max_over_time(sidestep_stream_problem{reason="FlowFull"}[5m]))
+      for: 15m
+      labels: {severity: warning}
+      annotations:
+        summary: '{{ $labels.namespace }}/{{ $labels.channel }} is {{ $value }} records behind'
+        action: '"kubectl sidestep flows -n {{ $labels.namespace }}" shows the step that is full: mend or scale it before the records expire'
+    # A dispatcher often finds the loss as it starts, so the counter's first sample counts too.
+    - alert: SidestepSourceRecordsExpired
+      expr: |
+        max by (namespace, channel) (
+          increase(sidestep_stream_records_total{result="expired"}[1h]) > 0
+          or sidestep_stream_records_total{result="expired"} > 0 unless sidestep_stream_records_total{result="expired"} offset 1h)
+      labels: {severity: critical}
+      annotations:
+        summary: 'records were deleted before {{ $labels.namespace }}/{{ $labels.channel }} read them'
+        action: 'produce them again, and raise the retention of the topic or stream'
   - name: sidestep-system
     rules:
     - alert: SidestepQuotaExceeded

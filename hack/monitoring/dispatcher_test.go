@@ -178,9 +178,12 @@ func scrape(t *testing.T, admin string) map[string]*dto.MetricFamily {
 // join combines two scrapes into time series, with the labels that a PodMonitor adds.
 func join(first, second map[string]*dto.MetricFamily) *series {
 	s := &series{now: time.Now(), labels: map[string]map[string]bool{
-		// Declare these metrics by hand. They exist only during failures or waits, so the scrapes lack them.
+		// Declare these metrics by hand. They exist only during failures or waits, or with a source, so the scrapes lack them.
 		"sidestep_channel_not_ready":         {model.MetricNameLabel: true, "namespace": true, "channel": true, "reason": true},
 		"sidestep_edit_refused":              {model.MetricNameLabel: true, "namespace": true, "channel": true},
+		"sidestep_stream_problem":            {model.MetricNameLabel: true, "namespace": true, "channel": true, "reason": true},
+		"sidestep_stream_lag_records":        {model.MetricNameLabel: true, "namespace": true, "channel": true},
+		"sidestep_stream_records_total":      {model.MetricNameLabel: true, "namespace": true, "channel": true, "result": true},
 		"sidestep_quota_exceeded":            {model.MetricNameLabel: true, "namespace": true, "quota": true},
 		"sidestep_claim_failures_total":      {model.MetricNameLabel: true, "op": true, "reason": true},
 		"sidestep_subscription_waiting_runs": {model.MetricNameLabel: true, "namespace": true, "channel": true, "subscription": true, "reason": true},

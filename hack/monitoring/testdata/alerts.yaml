@@ -453,6 +453,44 @@ tests:
       exp_annotations:
         action: 'the page shows the gap and its reason: see docs/history-database.md'
         summary: 'runs are missing from history'
+- name: sources wait, and records expire
+  interval: 1m
+  input_series:
+  - series: sidestep_stream_problem{pod="a",namespace="shop",channel="c",reason="LoginFailed"}
+    values: 1x20
+  - series: sidestep_stream_problem{pod="a",namespace="shop",channel="d",reason="FlowFull"}
+    values: 1x20
+  - series: sidestep_stream_lag_records{pod="a",namespace="shop",channel="d"}
+    values: 7x20
+  - series: sidestep_stream_lag_records{pod="a",namespace="shop",channel="e"}
+    values: 7x20
+  - series: sidestep_stream_records_total{pod="a",namespace="shop",channel="d",result="expired"}
+    values: 3x70
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: SidestepStreamNotReady
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, channel: c, reason: LoginFailed}
+      exp_annotations:
+        action: '"kubectl sidestep flows -n shop" says why, and what to do'
+        summary: 'shop/c cannot use its topic or stream (LoginFailed)'
+  - eval_time: 15m
+    alertname: SidestepSourceBehind
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, channel: d}
+      exp_annotations:
+        action: '"kubectl sidestep flows -n shop" shows the step that is full: mend or scale it before the records expire'
+        summary: 'shop/d is 7 records behind'
+  - eval_time: 1m
+    alertname: SidestepSourceRecordsExpired
+    exp_alerts:
+    - exp_labels: {severity: critical, namespace: shop, channel: d}
+      exp_annotations:
+        action: 'produce them again, and raise the retention of the topic or stream'
+        summary: 'records were deleted before shop/d read them'
+  - eval_time: 65m
+    alertname: SidestepSourceRecordsExpired
+    exp_alerts: []
 - name: a channel is not ready, and edits are refused
   interval: 1m
   input_series:

@@ -163,7 +163,11 @@ func (w *Warner) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e 
 
 // lacksKey reports whether the record is new to an ordered subscription, and has no key to be ordered by.
 func (in *input) lacksKey() bool {
-	return in.r.keyTasks != nil && in.rec.Key == "" && !in.r.sideLog && in.job == nil
+	if in.r.keyTasks == nil || in.rec.Key != "" || in.r.sideLog || in.job != nil {
+		return false
+	}
+	s := in.r.eng.Tables.Current().Step(in.r.uid)
+	return s == nil || s.Source == nil && s.Sink == nil // sources and sinks are ordered without anybody asking for it
 }
 
 // warnOfMissingKey warns only at a flow's entrance, because every later step would repeat the warning.

@@ -64,6 +64,7 @@ type client struct {
 	*flow.Subscription
 	report *report
 	output *output // nil for a source
+	start  startState
 	stop   context.CancelFunc
 	done   chan struct{}
 }
@@ -87,6 +88,7 @@ func (rt *Runtime) Follow() {
 			delete(rt.clients, uid)
 		} else if !reflect.DeepEqual(s.Source, c.Source) || !reflect.DeepEqual(s.Sink, c.Sink) {
 			c.stop()
+			c.report.hide() // the former spec's status must not count for the new spec
 			rt.start(s, c.report, c.done)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -24,12 +25,15 @@ const (
 	maxInlineBytes = 32 << 20
 	// sinkCheckInterval is how often a sink that works asks its servers.
 	sinkCheckInterval = 30 * time.Second
+	// A failed write is retried within forgetWriteAfter, unless its event was cancelled or has gone to another process.
+	forgetWriteAfter = 2 * time.Minute
 )
 
 // output lends a sink's Writer to the tasks.
 type output struct {
-	mu     sync.RWMutex  // held for reading during a write
-	writer driver.Writer // nil while there is none
+	mu       sync.RWMutex  // held for reading during a write
+	writer   driver.Writer // nil while there is none
+	failedAt atomic.Int64  // of the last failed write, in Unix seconds
 }
 
 func (o *output) set(w driver.Writer) {
@@ -60,6 +64,9 @@ func (rt *Runtime) offerWriter(ctx context.Context, c *client) error {
 			checking, cancel := context.WithTimeout(ctx, requestTimeout)
 			checked, err = time.Now(), w.Check(checking)
 			cancel()
+		}
+		if time.Since(time.Unix(c.output.failedAt.Load(), 0)) > forgetWriteAfter {
+			c.report.write.Store(nil)
 		}
 		if ctx.Err() == nil {
 			c.report.checked(nil, err)
@@ -103,6 +110,7 @@ func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
 	if attempt.End(&egress.Result{Err: err}); errors.Is(err, event.ErrPayloadUnavailable) {
 		return engine.Outcome{Verdict: engine.StoreAway}
 	}
+	c.output.failedAt.Store(time.Now().Unix())
 	c.report.write.Store(new(problemOf(err, stream.Unreachable)))
 	return engine.Outcome{Verdict: engine.BackendAway}
 }

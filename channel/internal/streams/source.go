@@ -9,6 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/internal/stream/driver"
 )
 
@@ -55,7 +56,10 @@ func (r *reading) open(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if r.access, err = r.grant(ctx, &r.Source.Endpoint, r.report.logger); err == nil {
-		r.reader, err = r.access.driver.OpenReader(ctx, r.Source, r.access.Access)
+		r.reader, err = r.access.driver.OpenReader(ctx, r.specToOpen(ctx), r.access.Access)
+	}
+	if problemOf(err, "").Reason == stream.TopicNotFound {
+		r.noteStart(ctx) // all records of the topic will be newer than the source
 	}
 	return err
 }
@@ -144,6 +148,7 @@ func (r *reading) tend(ctx context.Context) (err error) {
 func (r *reading) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	r.noteStart(ctx)
 	p, err := r.reader.Check(ctx)
 	if err != nil {
 		return err

@@ -191,3 +191,32 @@ func TestSink_WaitsThroughAnOutageAndGetsTheKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestSink_TakesEventsWithoutAKeyWithoutAWarning(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.Apply(topicToTopic()...)
+		w.Publish(stream.SinkChannel("out"), NewEvent("1"))
+		if s := w.wantStatus(sinkLog, "", ""); s.Records != 1 || w.KeysMissing != 0 {
+			t.Errorf("%d are written, and %d count as lacking a key", s.Records, w.KeysMissing)
+		}
+	})
+}
+
+func TestSource_StartsAtTheLatestRecordOnlyOnce(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for _, start := range []struct{ topic, want string }{{"a", ""}, {"a", stream.Earliest}, {"b", ""}, {"missing", stream.Earliest}} {
+			w.Stop()
+			if start.topic == "missing" {
+				w.server.down = stream.Problemf(stream.TopicNotFound, "make it")
+			}
+			table := topicToTopic()
+			table[3].Subscriptions[0].Source.Topics[0] = start.topic
+			w.startProcess(nil, table)
+			w.Sleep(time.Minute)
+			w.server.with(func() { w.server.down = nil })
+			if w.wantStatus(sourceLog, "", ""); w.server.initial != start.want {
+				t.Errorf("%+v: the initial offset is %q", start, w.server.initial)
+			}
+		}
+	})
+}

@@ -37,6 +37,7 @@ type server struct {
 	written   []*event.Event
 	keys      []string // the Idempotency-Keys of written
 	password  string   // of the last Reader
+	initial   string   // its InitialOffset
 	clients   int
 }
 
@@ -97,12 +98,12 @@ type reader struct {
 	release func()
 }
 
-func (s *server) OpenReader(ctx context.Context, _ *stream.Source, a driver.Access) (driver.Reader, error) {
+func (s *server) OpenReader(ctx context.Context, spec *stream.Source, a driver.Access) (driver.Reader, error) {
 	r := &reader{server: s, access: a, release: func() {}}
 	if err := errors.Join(a.Allow("advertised:9092"), s.call(ctx, func() { r.next = s.committed })); err != nil {
 		return nil, err
 	}
-	s.with(func() { s.clients, s.password = s.clients+1, a.Secret["password"] })
+	s.with(func() { s.clients, s.password, s.initial = s.clients+1, a.Secret["password"], spec.InitialOffset })
 	return r, nil
 }
 

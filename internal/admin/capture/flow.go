@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -118,6 +119,9 @@ func (f *flow) channel(ctx context.Context, full string) {
 	if flow, kind := sequence.OwnerOf(name); flow != "" {
 		f.want("", kind, namespace, flow)
 		return
+	}
+	if strings.HasSuffix(name, stream.SourceChannel("")) || strings.HasSuffix(name, stream.SinkChannel("")) {
+		return // a replay reads and writes no topic
 	}
 	// A generic Channel is backed by a SidestepChannel of the same name. Capture the Channel if it exists.
 	kind := sequence.SidestepKind

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/standalone"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -32,7 +33,7 @@ type Config struct {
 	Listen string
 	// Admin is the address of the web page, the API and metrics. They require no authentication. Default: 127.0.0.1:9090.
 	Admin string
-	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
+	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows, sources and sinks may use. Default: none.
 	Secrets string
 	// Env overrides workflows' $env variables by name. An entry applies only to the workflows that declare that variable.
 	Env map[string]string
@@ -46,6 +47,8 @@ type Config struct {
 
 	// Kafka is needed for "backend: kafka": set it to Connect of package with/kafka.
 	Kafka func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error)
+	// KafkaTopics is needed for sources and sinks on Kafka: set it to Topics() of package with/kafka.
+	KafkaTopics driver.Driver
 	// Buckets is needed for payloads on S3: set it to Open of package with/s3.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
 	// Traces is needed for traces: set it to Exporter of package with/otlp. Run then replaces OpenTelemetry's global error
@@ -76,6 +79,8 @@ func Run(ctx context.Context, c Config) error {
 	return standalone.Run(ctx, standalone.Config{
 		Paths: c.Files, Data: c.Data, Listen: cmp.Or(c.Listen, "127.0.0.1:8080"), Admin: cmp.Or(c.Admin, "127.0.0.1:9090"),
 		Drain: cmp.Or(c.Drain, 30*time.Second), Announce: c.Ready, Logger: cmp.Or(c.Logger, slog.Default()), Guest: true,
-		Secrets: c.Secrets, Env: c.Env, Clients: standalone.Clients{Kafka: c.Kafka, Buckets: c.Buckets, Traces: c.Traces, SQLite: c.SQLite, Postgres: c.Postgres},
+		Secrets: c.Secrets, Env: c.Env, Clients: standalone.Clients{
+			Kafka: c.Kafka, KafkaTopics: c.KafkaTopics, Buckets: c.Buckets, Traces: c.Traces, SQLite: c.SQLite, Postgres: c.Postgres,
+		},
 	})
 }

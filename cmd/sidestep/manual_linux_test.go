@@ -42,6 +42,7 @@ var checkedElsewhere = map[string]string{
 	"docs/shadow.md":        "TestDocumentedShadowIsCompared",
 	"docs/installing.md":    "the tests of hack/dist, which build a release and render its chart",
 	"docs/answers.md":       "TestDocumentedWebServiceAsksAFlow",
+	"docs/streams.md":       "TestDocumentedSourceFeedsASink in internal/standalone",
 
 	"docs/moving.md":           "TestDocumentedMoveOfFilesCanBeLoaded, and TestAdoptMoves... in kube/e2etest",
 	"docs/tutorial-channel.md": "TestTheChannelTutorialCanBeFollowed in kube/e2etest",

@@ -16,6 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/backends"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -35,7 +36,7 @@ type Config struct {
 	// Key is the optional path of a key file, which is created if missing. Processes that run the same flow files on the same
 	// external broker all share this key.
 	Key string
-	// Secrets is the folder of the secrets that workflows may use; "" for none.
+	// Secrets is the folder of the secrets that workflows, sources and sinks may use; "" for none.
 	Secrets string
 	// Env overrides values of the workflows' $env.
 	Env map[string]string
@@ -70,6 +71,8 @@ type Clients struct {
 	Traces   telemetry.OTLP
 	SQLite   func(file string) (*sql.DB, error)
 	Postgres runhistory.Postgres
+	// KafkaTopics is for sources and sinks.
+	KafkaTopics driver.Driver
 }
 
 // Flow is a flow that the caller passes in directly, in place of files. Running it exports no traces.

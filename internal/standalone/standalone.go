@@ -29,6 +29,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history/runhistory"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
+	"github.com/sidestep-dev/sidestep/internal/stream/natsstream"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -348,6 +350,7 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 		SlipKey:    p.slipKey,
 		Servers:    view,
 		Secrets:    secretsIn(p.Secrets),
+		Streams:    driver.Config{Kafka: p.Clients.KafkaTopics, NATS: natsstream.Driver{}, Secrets: secretsIn(p.Secrets)},
 		RunHistory: p.history.Source,
 		Settings:   settings.Of(&p.set.Config),
 		HeadStart:  p.brokers.headStart(&p.set.Config),

@@ -1,4 +1,5 @@
 // Package kafka lets a program keep its logs on Kafka: set sidestep.Config.Kafka to Connect.
+// For sources and sinks on Kafka, set sidestep.Config.KafkaTopics to Topics().
 package kafka
 
 import (
@@ -8,6 +9,8 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
+	"github.com/sidestep-dev/sidestep/internal/stream/driver"
+	"github.com/sidestep-dev/sidestep/internal/stream/kafkastream"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -24,3 +27,6 @@ func Connect(ctx context.Context, k *manifest.Kafka, instance string, logger *sl
 		Instance: instance, Logger: logger,
 	})
 }
+
+// Topics returns the client with which sources and sinks use Kafka topics.
+func Topics() driver.Driver { return kafkastream.Driver{} }

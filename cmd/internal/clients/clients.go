@@ -12,4 +12,4 @@ import (
 )
 
 // All lists the clients that are linked into this build.
-var All = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter, SQLite: sqlite.Open, Postgres: postgres.Open}
+var All = standalone.Clients{Kafka: kafka.Connect, KafkaTopics: kafka.Topics(), Buckets: s3.Open, Traces: otlp.Exporter, SQLite: sqlite.Open, Postgres: postgres.Open}

@@ -66,7 +66,7 @@ func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 		"drop the events of flows that the files no longer name, once they had dispatch.drainOnDelete to be delivered; without it they wait")
 	flags.StringVar(&c.Key, "key", "",
 		"`FILE` of a key for processes that run the same files on one external broker, each with its own --data, or after one is lost; made if it is absent")
-	flags.StringVar(&c.Secrets, "secrets", "", "`FOLDER` with the files NAMESPACE/NAME/KEY of the secrets that workflows may use")
+	flags.StringVar(&c.Secrets, "secrets", "", "`FOLDER` with the files NAMESPACE/NAME/KEY of the secrets that workflows, sources and sinks may use")
 	flags.Var((*Duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take when told to stop")
 	flags.String(replayFlag, "", replayUsage) // defined only for the help text; runReplay parses this flag
 	flags.StringVar(&c.SlipKey, "slip-key", "", "`FILE` of the Ed25519 key that signs calls to sidecars; created if missing")

@@ -75,6 +75,10 @@ func TestDocumentedSourceFeedsASink(t *testing.T) {
 	r = s.start()
 	pass(21, 30)
 	await.For(t, "no lag", func() bool { return r.metric("sidestep_stream_lag_records" + labels + "} 0") })
+	await.For(t, "history to name the sink's server", func() bool {
+		_, hops := r.get(adminapi.EventsPath)
+		return strings.Contains(hops, "nats://"+server+"/bills.new")
+	})
 	if status := r.post("/default/orders-kn-source", "1"); status != 404 {
 		t.Errorf("a post to the source got %d", status)
 	}

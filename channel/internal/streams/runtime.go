@@ -104,7 +104,7 @@ func (rt *Runtime) start(s *flow.Step, r *report, predecessor <-chan struct{}) {
 	ctx, stop := context.WithCancel(context.Background())
 	c, use := &client{Subscription: s.Subscription, report: r, stop: stop, done: make(chan struct{})}, rt.read
 	if s.Sink != nil {
-		c.output, use = new(output), rt.offerWriter
+		c.output, use = &output{address: addressOf(&s.Sink.Endpoint, s.Sink.Topic+s.Sink.Subject)}, rt.offerWriter
 	}
 	rt.clients[s.UID] = c
 	rt.running.Go(func() {

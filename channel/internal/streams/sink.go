@@ -2,11 +2,13 @@ package streams
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +33,8 @@ const (
 
 // output lends a sink's Writer to the tasks.
 type output struct {
+	address string
+
 	mu       sync.RWMutex  // held for reading during a write
 	writer   driver.Writer // nil while there is none
 	failedAt atomic.Int64  // of the last failed write, in Unix seconds
@@ -89,7 +93,7 @@ func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
 	if c.output.writer == nil {
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
-	attempt, run := t.Reporter().Begin(s, s.Step, "", "", t.At().Pauses+1), flow.RunOf(t.At().Event)
+	attempt, run := t.Reporter().Begin(s, c.output.address, "", "", t.At().Pauses+1), flow.RunOf(t.At().Event)
 	defer attempt.End(nil)
 	attempt.Called().Store(time.Now().UnixNano())
 	err := rt.write(t, c.output.writer, attempt.Hop().Event, run.Key(s.IdentityFor(run.Way)))
@@ -103,9 +107,7 @@ func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
 		return engine.EndAs(flow.GivenBack)
 	case errors.Is(err, driver.ErrRejected), errors.Is(err, event.ErrPayloadGone):
 		c.report.write.Store(nil)
-		o := engine.RefusedAt("", 0, err)
-		attempt.End(&o.Failure.Result)
-		return o
+		return failForGood(attempt, err)
 	}
 	if attempt.End(&egress.Result{Err: err}); errors.Is(err, event.ErrPayloadUnavailable) {
 		return engine.Outcome{Verdict: engine.StoreAway}
@@ -113,6 +115,22 @@ func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
 	c.output.failedAt.Store(time.Now().Unix())
 	c.report.write.Store(new(problemOf(err, stream.Unreachable)))
 	return engine.Outcome{Verdict: engine.BackendAway}
+}
+
+// addressOf names a topic, stream or subject in hops. It is a URL, because history takes any other destination for one of our logs.
+func addressOf(e *stream.Endpoint, name string) string {
+	u := url.URL{Scheme: "kafka", Host: cmp.Or(e.Servers()...), Path: name}
+	if e.IsNATS() {
+		u.Scheme = "nats"
+	}
+	return u.String()
+}
+
+func failForGood(attempt engine.Attempt, why error) engine.Outcome {
+	o := engine.RefusedAt("", 0, why)
+	attempt.Hop().Final = true
+	attempt.End(&o.Failure.Result)
+	return o
 }
 
 func (rt *Runtime) write(t engine.Task, w driver.Writer, e *event.Event, key string) (err error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -118,7 +117,6 @@ func (r *reading) storeInvalid(ctx context.Context, own *flow.Channel, e *event.
 // Refuse implements the step kind flow.ReadsStream: each event in a source's own log becomes a dead letter, also after a redrive.
 func Refuse(t engine.Task, s *flow.Step) engine.Outcome {
 	why := cmp.Or(t.At().Event.Get(errorAttribute), "a source takes no events")
-	o := engine.RefusedAt("", http.StatusBadRequest, errors.New("the record cannot enter the flow: "+why))
-	t.Reporter().Begin(s, s.Step, "", "", 1).End(&o.Failure.Result)
-	return o
+	from := addressOf(&s.Source.Endpoint, s.Source.Stream+strings.Join(s.Source.Topics, ","))
+	return failForGood(t.Reporter().Begin(s, from, "", "", 1), errors.New(why))
 }

@@ -329,7 +329,7 @@ func remarks(step *flowStep) (all []string) {
 	if step.CallsFlow != "" {
 		all = append(all, "is the flow "+step.CallsFlow)
 	}
-	if step.LastFail != "" {
+	if step.LastFail != "" && step.Kind != stream.SourceKind {
 		all = append(all, "last call: "+step.LastFail)
 	}
 	if step.InPod > 0 {

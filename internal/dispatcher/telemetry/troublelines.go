@@ -244,6 +244,10 @@ func fault(h *channel.Hop) string {
 		return "does not take an event"
 	case h.Subscription != nil && h.Subscription.Workflow != nil && !h.IsTaskCall() && h.Leg == channel.ToStep:
 		return "meets an error that it does not catch" // omit the error text, which may contain event data
+	case h.Subscription != nil && h.Subscription.Source != nil:
+		return "has a record that is invalid or too large"
+	case h.Subscription != nil && h.Subscription.Sink != nil:
+		return "does not take a record"
 	case errors.Is(r.Err, egress.ErrReply):
 		return "answers wrongly (" + adminapi.Why(r.Status, r.Err.Error(), "") + ")"
 	case r.Status != 0:

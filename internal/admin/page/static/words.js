@@ -123,7 +123,7 @@ function channelName(name) {
 export function place(dest) {
   const name = names.get(dest)
   if (name) return name
-  const url = /^(https?:\/\/)([^/?#]+)(.*)$/.exec(dest)
+  const url = /^((?:https?|kafka|nats):\/\/)([^/?#]+)(.*)$/.exec(dest)
   if (!url && /\/join(-parts)?-ordered$/.test(dest)) return dest.endsWith("/join-ordered") ? "join" : "joined event"
   if (!url) return dest.includes("//") ? "dead letters" : channelName(lastName(dest) || dest)
   const [, scheme, host, path] = url

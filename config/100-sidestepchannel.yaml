@@ -325,6 +325,19 @@ spec:
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
                     properties: *subscriber
+              stream:
+                type: object
+                description: The last valid spec of the SidestepSource or SidestepSink that the channel belongs to. Written by Sidestep's controller alone.
+                required: [name, subscriber]
+                properties:
+                  name: {type: string}
+                  source: {type: object, x-kubernetes-preserve-unknown-fields: true}
+                  sink: {type: object, x-kubernetes-preserve-unknown-fields: true}
+                  flowUri: {type: string}
+                  subscriber:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    properties: *subscriber
           status:
             type: object
             x-kubernetes-preserve-unknown-fields: true

@@ -1,5 +1,5 @@
-# What Knative's own controllers, and users, may do with channels and workflows. Each ClusterRole here
-# but the last is part of one that eventing, or Kubernetes, defines.
+# What Knative's own controllers, and users, may do with Sidestep's kinds. Each ClusterRole here
+# but the two for authors is part of one that eventing, or Kubernetes, defines.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -7,7 +7,18 @@ metadata:
   labels: {app.kubernetes.io/name: sidestep, duck.knative.dev/addressable: "true"}
 rules:
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels, sidestepchannels/status, sidestepworkflows, sidestepworkflows/status]
+  resources: [sidestepchannels, sidestepchannels/status, sidestepworkflows, sidestepworkflows/status, sidestepsinks, sidestepsinks/status]
+  verbs: [get, list, watch]
+---
+# Knative reads a source's status if an EventPolicy names the source.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: sidestep-source-observer
+  labels: {app.kubernetes.io/name: sidestep, duck.knative.dev/source: "true"}
+rules:
+- apiGroups: [messaging.sidestep.dev]
+  resources: [sidestepsources]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -50,7 +61,7 @@ metadata:
   labels: {app.kubernetes.io/name: sidestep, rbac.authorization.k8s.io/aggregate-to-view: "true"}
 rules:
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels, sidestepworkflows]
+  resources: [sidestepchannels, sidestepworkflows, sidestepsources, sidestepsinks]
   verbs: [get, list, watch]
 ---
 # A workflow chooses the method and headers of its calls and reads whole answers, from where the dispatchers are.
@@ -63,6 +74,17 @@ metadata:
 rules:
 - apiGroups: [messaging.sidestep.dev]
   resources: [sidestepworkflows]
+  verbs: [get, list, watch, create, update, patch, delete, deletecollection]
+---
+# A source or sink uses its namespace's logins, from where the dispatchers are. Nobody has this role either until it is bound.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: sidestep-stream-author
+  labels: {app.kubernetes.io/name: sidestep}
+rules:
+- apiGroups: [messaging.sidestep.dev]
+  resources: [sidestepsources, sidestepsinks]
   verbs: [get, list, watch, create, update, patch, delete, deletecollection]
 ---
 # For who uses "kubectl sidestep". It lets them connect to the pods of this namespace; what

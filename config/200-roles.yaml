@@ -7,15 +7,15 @@ metadata:
 rules:
 - apiGroups: [messaging.sidestep.dev]
   resources: [sidestepchannels]
-  verbs: [get, list, watch, patch, create, delete]   # patch: the finalizer and the subscribable annotation; Brokers, Triggers and workflows have channels of their own
+  verbs: [get, list, watch, patch, create, delete]   # patch: the finalizer and the subscribable annotation; Brokers, Triggers, workflows, sources and sinks have channels of their own
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepworkflows]
+  resources: [sidestepworkflows, sidestepsources, sidestepsinks]
   verbs: [get, list, watch]
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels/status, sidestepworkflows/status]
+  resources: [sidestepchannels/status, sidestepworkflows/status, sidestepsources/status, sidestepsinks/status]
   verbs: [patch]
 - apiGroups: [messaging.sidestep.dev]
-  resources: [sidestepchannels/finalizers, sidestepworkflows/finalizers]
+  resources: [sidestepchannels/finalizers, sidestepworkflows/finalizers, sidestepsources/finalizers, sidestepsinks/finalizers]
   verbs: [update]                       # to own their Services and channels, where that is checked
 - apiGroups: [""]
   resources: [services]
@@ -44,7 +44,7 @@ rules:
   verbs: [get, list, watch]             # the channels of a deleted one take no more events at once
 - apiGroups: [""]
   resources: [serviceaccounts]
-  verbs: [get, create]                  # OIDC: the identity of a Trigger or a workflow
+  verbs: [get, create]                  # OIDC: the identity of a Trigger, workflow or source
 - apiGroups: [messaging.knative.dev]
   resources: [subscriptions]
   verbs: [get]                          # the format that they ask for, and the object that they refer to

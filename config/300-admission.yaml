@@ -4,7 +4,7 @@
 # channelTemplate says. Our controller alone makes some, for what waits before a return to an older release.
 # What makes a channel that of a Broker or a Trigger says whose events it gets: our controller asks who may.
 # To write a workflow is a right of its own. Others may not change its channel either, or take that from its owner, which would
-# keep it running as it is.
+# keep it running as it is. The same holds for sources and sinks.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -34,7 +34,24 @@ spec:
   - name: ofWorkflow
     expression: >-
       has(object.spec) && has(object.spec.workflow) || oldObject != null && has(oldObject.spec) && has(oldObject.spec.workflow)
+  - name: wasOfStream
+    expression: oldObject != null && has(oldObject.spec) && has(oldObject.spec.stream)
   validations:
+  - expression: >-
+      !(variables.wasOfStream || has(object.spec) && has(object.spec.stream)) || oldObject != null && object.spec == oldObject.spec ||
+      request.userInfo.username == "system:serviceaccount:knative-eventing:sidestep-controller"
+    reason: Forbidden
+    messageExpression: >-
+      "spec: the channel of a source or sink is written by Sidestep's controller alone, not by " + request.userInfo.username +
+      ": make or change a SidestepSource or SidestepSink instead"
+  - expression: >-
+      !variables.wasOfStream ||
+      (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) ==
+      (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : []) ||
+      authorizer.group("messaging.sidestep.dev").resource(has(oldObject.spec.stream.source) ? "sidestepsources" : "sidestepsinks")
+      .namespace(request.namespace).check("update").allowed()
+    reason: Forbidden
+    message: "metadata.ownerReferences: only users who may update a source or sink may change the owner of its channel"
   - expression: >-
       !variables.ofWorkflow || oldObject != null && object.spec == oldObject.spec ||
       request.userInfo.username == "system:serviceaccount:knative-eventing:sidestep-controller"

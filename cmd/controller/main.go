@@ -195,7 +195,9 @@ func serve(ctx context.Context, o options) (err error) {
 		s, err := system.Settings(ctx)
 		return s.Features, err
 	}
-	if err := eventing.AddWith(m, direct, network.GetClusterDomainName(), features, eventing.Options{Upgraded: dispatchers.Upgraded, TaskLabels: dispatchers.TaskLabels, Grants: dispatchers.Grants}); err != nil {
+	if err := eventing.AddWith(m, direct, network.GetClusterDomainName(), features, eventing.Options{
+		Upgraded: dispatchers.Upgraded, TaskLabels: dispatchers.TaskLabels, Grants: dispatchers.Grants, Dispatchers: dispatchers,
+	}); err != nil {
 		return err
 	}
 	refresh := manager.RunnableFunc(func(ctx context.Context) error {

@@ -32,7 +32,8 @@ spec:
   # The pod of history.
   - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: sidestep, app.kubernetes.io/component: history}}}]
     ports: [{port: 7443}]
-  # Steps outside the cluster, on public addresses. Add your broker, bucket, PostgreSQL and proxy, if they are on private ones.
+  # Steps outside the cluster, on public addresses. Add your broker, bucket, PostgreSQL and proxy, and the servers of
+  # sources and sinks, if they are on private ones.
   - to:
     - ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]}
     - ipBlock: {cidr: "::/0", except: ["::1/128", "fc00::/7", "fe80::/10"]}

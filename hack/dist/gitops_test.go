@@ -23,7 +23,7 @@ func TestTheHealthCheckForArgoCDFollowsReady(t *testing.T) {
 	}
 	script := config.Data["resource.customizations.health.messaging.sidestep.dev_SidestepChannel"]
 	for _, kind := range []string{
-		"messaging.sidestep.dev_SidestepWorkflow",
+		"messaging.sidestep.dev_SidestepWorkflow", "messaging.sidestep.dev_SidestepSource", "messaging.sidestep.dev_SidestepSink",
 		"eventing.knative.dev_Broker", "eventing.knative.dev_Trigger", "flows.knative.dev_Sequence", "flows.knative.dev_Parallel",
 	} {
 		if config.Data["resource.customizations.health."+kind] != script {

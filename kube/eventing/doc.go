@@ -1,4 +1,5 @@
-// Package eventing implements Knative Brokers of the class Sidestep, their Triggers, and SidestepWorkflows on top of SidestepChannels.
+// Package eventing implements Knative Brokers of the class Sidestep, their Triggers, SidestepWorkflows, sources and sinks on top of
+// SidestepChannels.
 //
 //	Broker default --> SidestepChannel default-kn-broker, spec.broker
 //	      ^                  | status: address, policies, conditions
@@ -8,6 +9,8 @@
 //	      '------------------'
 //	Workflow order --> SidestepChannel order, spec.workflow: its last valid definition, with its targets' addresses
 //	               '-> SidestepChannel order-schedule-kn-trigger, spec.trigger: selects the Broker events that start runs
+//	Source orders  --> SidestepChannel orders-kn-source, spec.stream: its last valid spec, with its flow's address
+//	Sink bills     --> SidestepChannel bills-kn-sink, spec.stream: its last valid spec
 //
 // The channels' logs are managed by package reconcile, not here. Brokers of other classes and their Triggers are ignored.
 //

@@ -41,7 +41,7 @@ func (r *Shared) noteRefusal(ctx context.Context, owner client.Object, status *d
 func refusalIn(status *duckv1.Status) string {
 	for _, c := range status.Conditions {
 		switch c.Reason {
-		case "DefinitionInvalid", "ReferenceUnresolved", "AwaitsUpgrade", "AnnotationRefused", "SubscriberUnresolved",
+		case "DefinitionInvalid", "SpecInvalid", "ReferenceUnresolved", "AwaitsUpgrade", "AnnotationRefused", "SubscriberUnresolved",
 			"DeadLetterSinkUnresolved", "ReferenceError", "DependencyDoesNotExist", "NoServiceAccount", "ChannelFailed":
 			// Warnings have a severity, and refuse nothing. A Trigger's Ready and BrokerReady may only repeat its Broker's refusal.
 			if c.IsFalse() && c.Severity == apis.ConditionSeverityError && c.Type != apis.ConditionReady && c.Type != eventingv1.TriggerConditionBroker {

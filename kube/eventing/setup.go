@@ -21,7 +21,9 @@ import (
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/kube/sink"
 	"github.com/sidestep-dev/sidestep/kube/watch"
@@ -45,6 +47,8 @@ type Options struct {
 	// Grants maps each of a workflow's Secrets to instructions for granting access, or to "" if access is already granted.
 	// Secrets whose state is unknown are omitted. If Grants is nil, all Secrets count as granted.
 	Grants func(ctx context.Context, workflow client.ObjectKey, names []string) map[string]string
+	// Dispatchers, from reconcile.NewDispatchers, reports on sources and sinks. If it is nil, these kinds are not reconciled.
+	Dispatchers *dispatcherpoll.Dispatchers
 }
 
 // AddWith is Add with Options.
@@ -70,7 +74,12 @@ func AddWith(m ctrl.Manager, direct client.Reader, domain string, features func(
 		}
 	}
 	brokers, triggers, flows := &Brokers{shared()}, &Triggers{shared()}, &workflows{shared(), o}
-	return errors.Join(m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), m.Add(flows.Refs),
+	if o.Dispatchers != nil {
+		sources := &streams{shared(), new(v1alpha1.SidestepSource), stream.SourceChannel, o.Dispatchers}
+		sinks := &streams{shared(), new(v1alpha1.SidestepSink), stream.SinkChannel, o.Dispatchers}
+		err = errors.Join(sources.setup(m, "source"), sinks.setup(m, "sink"))
+	}
+	return errors.Join(err, m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), m.Add(flows.Refs),
 		brokers.SetupWithManager(m), triggers.SetupWithManager(m), flows.begin(m, "workflow", &v1alpha1.SidestepWorkflow{}, flows.all).Complete(flows))
 }
 
@@ -107,6 +116,11 @@ func (r *Triggers) SetupWithManager(m ctrl.Manager) error {
 	return r.begin(m, "trigger", &eventingv1.Trigger{}, func(ctx context.Context) []ctrlreconcile.Request { return r.of(ctx, nil) }).
 		Watches(&eventingv1.Broker{}, handler.EnqueueRequestsFromMapFunc(r.of)).
 		Complete(r)
+}
+
+// setup registers the controller with m. A change of the feature flags requeues nothing, because sources and sinks are polled anyway.
+func (r *streams) setup(m ctrl.Manager, name string) error {
+	return errors.Join(m.Add(r.Refs), r.begin(m, name, r.kind, func(context.Context) []ctrlreconcile.Request { return nil }).Complete(r))
 }
 
 // begin returns a controller builder for a kind whose objects own channels. The callback lists all objects of that kind, which are

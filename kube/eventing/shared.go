@@ -110,6 +110,7 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	next := is.DeepCopy()
 	next.Spec.Broker, next.Spec.Trigger, next.Spec.ShortCircuit = want.Spec.Broker, want.Spec.Trigger, want.Spec.ShortCircuit
 	next.Spec.Deduplicate, next.Spec.History = want.Spec.Deduplicate, want.Spec.History
+	next.Spec.Stream = editedStream(is.Spec.Stream, want.Spec.Stream)
 	if want.Spec.Workflow != nil {
 		next.Spec = editedWorkflow(&is.Spec, &want.Spec)
 	}
@@ -159,7 +160,7 @@ func (r *Shared) save(ctx context.Context, was, is client.Object) error {
 }
 
 // subscribed returns a condition that is True if every dispatcher delivers to the current generation of c's subscription. The
-// channel of a Broker, Trigger or workflow has exactly one subscription.
+// channel of a Broker, Trigger, workflow, source or sink has exactly one subscription.
 func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 	unknown := &apis.Condition{Status: corev1.ConditionUnknown, Reason: "NotYetKnown", Message: "its channel is being made"}
 	for _, t := range []apis.ConditionType{v1alpha1.ConditionBackendReady, v1alpha1.ConditionDispatchersReady} {

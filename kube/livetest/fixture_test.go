@@ -132,13 +132,16 @@ func install(t *testing.T, c client.Client) {
 		filepath.Join(knative, "config/core/resources/trigger.yaml"),
 		filepath.Join(root, "100-sidestepchannel.yaml"),
 		filepath.Join(root, "100-sidestepworkflow.yaml"),
+		filepath.Join(root, "100-sidestepsource.yaml"),
+		filepath.Join(root, "100-sidestepsink.yaml"),
 		filepath.Join(root, "300-admission.yaml"),
 	} {
 		apply(t, ctx, c, f)
 	}
 	await.For(t, "the CRDs to be served", func() error {
 		return firstError(c.List(ctx, &v1alpha1.SidestepChannelList{}), c.List(ctx, &eventingv1alpha1.EventPolicyList{}),
-			c.List(ctx, &eventingv1.BrokerList{}), c.List(ctx, &eventingv1.TriggerList{}), c.List(ctx, &v1alpha1.SidestepWorkflowList{}))
+			c.List(ctx, &eventingv1.BrokerList{}), c.List(ctx, &eventingv1.TriggerList{}), c.List(ctx, &v1alpha1.SidestepWorkflowList{}),
+			c.List(ctx, &v1alpha1.SidestepSourceList{}), c.List(ctx, &v1alpha1.SidestepSinkList{}))
 	})
 }
 
@@ -312,6 +315,8 @@ func (w *world) controller() {
 			ByObject: map[client.Object]cache.ByObject{
 				&v1alpha1.SidestepChannel{}:  {Namespaces: map[string]cache.Config{w.namespace: {}}},
 				&v1alpha1.SidestepWorkflow{}: {Namespaces: map[string]cache.Config{w.namespace: {}}},
+				&v1alpha1.SidestepSource{}:   {Namespaces: map[string]cache.Config{w.namespace: {}}},
+				&v1alpha1.SidestepSink{}:     {Namespaces: map[string]cache.Config{w.namespace: {}}},
 				&corev1.Service{}:            {Label: labels.SelectorFromSet(reconcile.ServiceLabels())},
 			},
 		},
@@ -344,7 +349,7 @@ func (w *world) controller() {
 		w.t.Fatal(err)
 	}
 	features := func(ctx context.Context) (feature.Flags, error) { is, err := s.Settings(ctx); return is.Features, err }
-	if err := eventing.AddWith(m, w.client, "cluster.local", features, eventing.Options{Upgraded: dispatchers.Upgraded}); err != nil {
+	if err := eventing.AddWith(m, w.client, "cluster.local", features, eventing.Options{Upgraded: dispatchers.Upgraded, Dispatchers: dispatchers}); err != nil {
 		w.t.Fatal(err)
 	}
 	stop := w.inBackground(func(ctx context.Context) error {

@@ -19,7 +19,7 @@ var subscriptionKind = schema.GroupVersionKind{Group: "messaging.knative.dev", V
 // formats fills in the delivery format of each subscription in status.positions, and reports whether any changed. Knative does
 // not copy delivery.format to the channel, so the format is read from the Subscription, once per generation.
 func (w *work) formats(ctx context.Context) (changed bool) {
-	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil {
+	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil || w.c.Spec.Stream != nil {
 		return false // these channels have no Subscription, and their spec includes the format
 	}
 	for i := range w.c.Status.Positions {

@@ -180,6 +180,10 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 		c.Spec.Workflow.Subscriber.UID = types.UID(p.GroupName())
 		return c // the workflow is the channel's only subscriber
 	}
+	if of := c.Spec.Stream; of != nil {
+		of.Subscriber.UID, c.Spec.Partitions = types.UID(p.GroupName()), w.c.Spec.Partitions
+		return c
+	}
 	s := watch.Current(w.c, p).DeepCopy()
 	s.UID = types.UID(p.GroupName())
 

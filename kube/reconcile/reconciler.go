@@ -164,7 +164,7 @@ type work struct {
 	admin    *swapbackend.Backend
 	// subscriptions caches the Subscriptions fetched during this reconciliation.
 	subscriptions map[types.UID]*unstructured.Unstructured
-	// reachable is set once a Service is known to lead to the channel. A Trigger's channel has no Service.
+	// reachable is set once a Service is known to lead to the channel. The channel of a Trigger or source has no Service.
 	reachable bool
 	// again is the requeue delay, or 0 for no requeue.
 	again time.Duration
@@ -307,7 +307,7 @@ func (w *work) store(ctx context.Context) (err error) {
 		return err
 	}
 	if w.c.Status.Backend == "" || w.c.Status.Place == nil {
-		if err := errors.Join(w.mayPartition(), w.mayRunWorkflow()); err != nil {
+		if err := errors.Join(w.mayPartition(), w.mayRunOwner()); err != nil {
 			return err
 		}
 		if err := w.restorePlace(ctx); err != nil {

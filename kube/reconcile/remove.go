@@ -280,7 +280,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 		for _, s := range c.Subscriptions {
 			replies := s.Reply != nil && s.Reply.Channel == w.log() || s.DeadLetter != nil && s.DeadLetter.Channel == w.log()
 			if replies || sendsTo(s.Workflow, w.log()) {
-				replied = replied || replies
+				replied = replied || replies && s.Source == nil
 				key := watch.Key(c.Namespace, c.Name)
 				first = cmp.Or(first, key)
 				groups[byKey[key]] = append(groups[byKey[key]], channellog.PartitionsOf(byKey[key], s.UID)...)
@@ -290,7 +290,8 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// Triggers and workflows may outlive this channel, so we cannot wait for their deletion. Wait only until they have no unacked events.
+	// Triggers, workflows and sources may outlive this channel, so we cannot wait for their deletion. Wait only until they have no unacked
+	// events.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err

@@ -18,6 +18,7 @@ import (
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -46,6 +47,7 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 			builder.WithPredicates(predicate.ResourceVersionChangedPredicate{})).
 		Watches(&eventingv1.Broker{}, handler.EnqueueRequestsFromMapFunc(ofBroker), builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		Watches(&v1alpha1.SidestepWorkflow{}, &handler.EnqueueRequestForObject{}, builder.WithPredicates(predicate.LabelChangedPredicate{})).
+		Watches(&v1alpha1.SidestepSink{}, handler.EnqueueRequestsFromMapFunc(ofSink), builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesMetadata(&corev1.Namespace{}, handler.EnqueueRequestsFromMapFunc(r.inEndingNamespace)).
 		WatchesRawSource(source.Channel(r.Dispatchers.Changed(),
 			handler.TypedEnqueueRequestsFromMapFunc(func(_ context.Context, c *v1alpha1.SidestepChannel) []ctrlreconcile.Request {
@@ -78,6 +80,11 @@ func changesData(e event.UpdateEvent) bool {
 // ofBroker requeues a Broker's channel when the Broker's labels change, because EventPolicies can select a Broker by label.
 func ofBroker(_ context.Context, b client.Object) []ctrlreconcile.Request {
 	return []ctrlreconcile.Request{{NamespacedName: client.ObjectKey{Namespace: b.GetNamespace(), Name: (&sequence.Broker{Name: b.GetName()}).ChannelName()}}}
+}
+
+// ofSink is ofBroker for a SidestepSink.
+func ofSink(_ context.Context, s client.Object) []ctrlreconcile.Request {
+	return []ctrlreconcile.Request{{NamespacedName: client.ObjectKey{Namespace: s.GetNamespace(), Name: stream.SinkChannel(s.GetName())}}}
 }
 
 // everything returns every channel, after a change that concerns them all.

@@ -57,10 +57,21 @@ func oldest(a *metav1.Time, b time.Time) *metav1.Time {
 	return &t
 }
 
+// onlySender names where the events of a channel without an address come from. It returns "" for a channel that needs an address.
+func (w *work) onlySender() string {
+	switch {
+	case w.c.Spec.Trigger != nil:
+		return "the Broker"
+	case w.c.Spec.Stream.IsSource():
+		return "the source"
+	}
+	return ""
+}
+
 // reach ensures that the Service behind the channel's host name exists.
 func (w *work) reach(ctx context.Context) error {
-	if w.c.Spec.Trigger != nil {
-		w.c.Conditions().MarkTrueWithReason(v1alpha1.ConditionChannelServiceReady, "NotNeeded", "events come from the Broker alone")
+	if from := w.onlySender(); from != "" {
+		w.c.Conditions().MarkTrueWithReason(v1alpha1.ConditionChannelServiceReady, "NotNeeded", "events come from %s alone", from)
 		return nil
 	}
 	err := w.ensureService(ctx)
@@ -145,11 +156,13 @@ func (w *work) policies(ctx context.Context) error {
 			return fmt.Errorf("index EventPolicies: %w", err)
 		}
 	}
-	var owner client.Object // the channel's Broker or workflow, whose labels a policy may select
+	var owner client.Object // the channel's Broker, workflow or sink, whose labels a policy may select
 	if w.c.Spec.Broker != nil {
 		owner = new(eventingv1.Broker)
 	} else if w.c.Spec.Workflow != nil {
 		owner = new(v1alpha1.SidestepWorkflow)
+	} else if kind.Kind == v1alpha1.SinkKind {
+		owner = new(v1alpha1.SidestepSink)
 	}
 	if owner != nil {
 		if err := w.Client.Get(ctx, client.ObjectKey{Namespace: meta.Namespace, Name: meta.Name}, owner); client.IgnoreNotFound(err) != nil {
@@ -249,8 +262,8 @@ func (w *work) waits(was map[types.UID]eventingduckv1.SubscriberStatus) bool {
 
 func (w *work) address(ctx context.Context, known bool) {
 	manage, status := w.c.Conditions(), &w.c.Status
-	if w.c.Spec.Trigger != nil {
-		manage.MarkTrueWithReason(v1alpha1.ConditionAddressable, "NotNeeded", "events come from the Broker alone")
+	if from := w.onlySender(); from != "" {
+		manage.MarkTrueWithReason(v1alpha1.ConditionAddressable, "NotNeeded", "events come from %s alone", from)
 		return
 	}
 	if !w.reachable && status.Address == nil { // Knative moves a Broker's Subscriptions to any channel that has an address

@@ -43,7 +43,7 @@ const stepPoll = time.Second
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
-		if w.c.Spec.Broker != nil || w.c.Spec.Workflow != nil || p.State != v1alpha1.Pending && !p.Delivered() {
+		if w.c.Spec.Broker != nil || w.c.Spec.Workflow != nil || w.c.Spec.Stream != nil || p.State != v1alpha1.Pending && !p.Delivered() {
 			continue
 		}
 		switch step, err := w.step(ctx, p); {

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/watch"
 	"github.com/sidestep-dev/sidestep/sequence"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // maxTraps is the maximum number of likely mistakes listed in a condition.
@@ -59,6 +60,9 @@ func (w *work) traps(ctx context.Context) {
 		if err := watch.CheckAnnotations(annotations); err != nil {
 			add(trap.AnnotationUnreadable, fmt.Sprintf("%s: %.1000v", object, err))
 		}
+	}
+	if w.c.Spec.Stream.IsSource() && w.c.Status.Backend != manifest.BackendKafka && w.settings.State.Config.NATS.Memory {
+		add("StoreInMemory", "a restart of the store loses records that the source has committed: set nats: {storage: file} in config-sidestep")
 	}
 	if len(texts) == 0 {
 		// Ignore the error: ClearCondition fails only for a condition that Ready depends on, and this is not one.

@@ -8,15 +8,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 )
 
-var errOlderRelease = errors.New("a workflow waits for the upgrade to end")
+var errOlderRelease = errors.New("a workflow, source or sink waits for the upgrade to end")
 
-// mayRunWorkflow returns an error if w.c belongs to a workflow and not all dispatchers support workflows yet. To an old dispatcher the
+// mayRunOwner returns an error if w.c belongs to a workflow, source or sink that not all dispatchers support yet. To an old dispatcher the
 // channel would seem to have no subscriptions, so it would delete the events' payloads.
-func (w *work) mayRunWorkflow() error {
-	if w.c.Spec.Workflow == nil {
+func (w *work) mayRunOwner() error {
+	want := dispatcherpoll.Want{UID: w.c.UID, Workflows: w.c.Spec.Workflow != nil, Streams: w.c.Spec.Stream != nil}
+	if !want.Workflows && !want.Streams {
 		return nil
 	}
-	switch f := w.Dispatchers.Await(w.key(), dispatcherpoll.Want{UID: w.c.UID, Workflows: true}); {
+	switch f := w.Dispatchers.Await(w.key(), want); {
 	case f == nil:
 		return errBehind // the dispatchers have not replied yet
 	case f.Former != "":

@@ -1,6 +1,7 @@
 package secrets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,16 +22,21 @@ import (
 // their own Secrets, and may have been given access to a whole namespace.
 const WorkflowLabel = "sidestep.dev/for-workflows"
 
+// StreamLabel is WorkflowLabel for sources and sinks. It is separate, because the author of a workflow can read the workflow's Secrets.
+const StreamLabel = "sidestep.dev/for-streams"
+
 const (
 	// maxAge is how long a cached Secret stays in use while the API server is down. Normally it is reread after the poll interval.
 	maxAge      = 5 * time.Minute
 	readTimeout = 5 * time.Second
 )
 
-// Granted reads and caches the Secrets that workflows are allowed to use; see WorkflowLabel. It is safe for concurrent use.
+// Granted reads and caches the Secrets that workflows, or sources and sinks, may use; see WorkflowLabel. It is safe for concurrent use.
 type Granted struct {
 	// Reader reads from the API server.
 	Reader client.Reader
+	// Label must be "true" on a Secret. It defaults to WorkflowLabel.
+	Label string
 
 	reading singleflight.Group
 	mu      sync.Mutex
@@ -85,16 +91,16 @@ func (g *Granted) refresh(ctx context.Context, key types.NamespacedName) {
 func (g *Granted) get(ctx context.Context, key types.NamespacedName) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	s := new(corev1.Secret)
+	s, label := new(corev1.Secret), cmp.Or(g.Label, WorkflowLabel)
 	switch err := g.Reader.Get(ctx, key, s); {
 	case apierrors.IsForbidden(err):
 		return nil, fmt.Errorf("bind the ServiceAccount sidestep-dispatcher to a Role in %s that may get the Secret %s", key.Namespace, key.Name)
 	case apierrors.IsNotFound(err):
-		return nil, fmt.Errorf("make the Secret %s, with the label %s=true", key, WorkflowLabel)
+		return nil, fmt.Errorf("make the Secret %s, with the label %s=true", key, label)
 	case err != nil:
 		return nil, fmt.Errorf("%w: get the Secret %s: %w", flow.ErrSecretsAway, key, err)
-	case s.Labels[WorkflowLabel] != "true":
-		return nil, fmt.Errorf("give the Secret %s the label %s=true", key, WorkflowLabel)
+	case s.Labels[label] != "true":
+		return nil, fmt.Errorf("give the Secret %s the label %s=true", key, label)
 	}
 	keys := make(map[string]string, len(s.Data))
 	for name, value := range s.Data {

@@ -220,7 +220,7 @@ func (p *process) serve(ctx context.Context) error {
 	r := p.replica
 	status := dispatcherstatus.NewHandler(table{r.Dispatcher})
 	status.Resources, status.Former, status.Load = p.resources, p.former, loadOf(r)
-	status.Circles, status.Grants = r.Dispatcher.Circles, p.grants
+	status.Circles, status.Grants, status.Streams = r.Dispatcher.Circles, p.grants, r.Dispatcher.StreamStatus
 	leads := &lead.Leads{
 		API: p.kube.CoordinationV1(), Namespace: p.Namespace, Identity: cmp.Or(p.Pod, rand.Text()), Changed: p.watcher.Mark, Logger: p.Logger,
 	}
@@ -442,6 +442,7 @@ func (p *process) engine() (replica.Engine, error) {
 		Claims: payloads, Links: p.access.links(p.Dispatcher, p.resources.stores.Room().Handler()),
 		SlipKey:    slips,
 		Secrets:    p.granted.Read,
+		Streams:    p.streams(),
 		Egress:     p.egress(),
 		Servers:    p.router.View(),
 		RunHistory: p.history.Source,

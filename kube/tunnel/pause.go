@@ -29,6 +29,9 @@ type channel struct {
 		Workflow *struct {
 			Subscriber named `json:"subscriber"`
 		} `json:"workflow"`
+		Stream *struct {
+			Subscriber named `json:"subscriber"`
+		} `json:"stream"`
 	} `json:"spec"`
 	Status struct {
 		Lag int64 `json:"lag"`
@@ -60,6 +63,9 @@ func (c *channel) subscribers() []named {
 	}
 	if c.Spec.Workflow != nil {
 		all = append(all, c.Spec.Workflow.Subscriber)
+	}
+	if c.Spec.Stream != nil {
+		all = append(all, c.Spec.Stream.Subscriber)
 	}
 	return all
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherstatus"
+	"github.com/sidestep-dev/sidestep/kube/internal/streamspec"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -123,8 +124,8 @@ func Table(channels []*v1alpha1.SidestepChannel, o Options) (*flow.Table, map[st
 
 type builder struct {
 	Options
-	// byHost and byKey index the channels that events can be posted to. That leaves out Triggers' channels, and those that only keep a
-	// removed subscription's events.
+	// byHost and byKey index the channels that events can be posted to. That leaves out the channels of Triggers and sources, and those
+	// that only keep a removed subscription's events.
 	byHost map[string]*v1alpha1.SidestepChannel
 	byKey  map[string]*v1alpha1.SidestepChannel
 	// byUID maps a subscription's UID to its channel.
@@ -137,7 +138,7 @@ type builder struct {
 // index adds c to the builder's maps. If two channels share a host name or a subscription, the older one wins, because a
 // dispatcher would reject a table with duplicates.
 func (b *builder) index(c *v1alpha1.SidestepChannel) {
-	if c.Spec.Trigger == nil && !isClosed(c) {
+	if c.Spec.Trigger == nil && !c.Spec.Stream.IsSource() && !isClosed(c) {
 		host := sequence.Host(c.Namespace, c.Name, b.ClusterDomain)
 		b.byHost[host] = older(b.byHost[host], c)
 		b.byKey[Key(c.Namespace, c.Name)] = c
@@ -173,7 +174,7 @@ const ReturnedLabel = "sidestep.dev/returned"
 // isClosed reports whether c only holds events left over from another channel. Such a channel must reject new events, because
 // they would bypass the original channel's filter and EventPolicy.
 func isClosed(c *v1alpha1.SidestepChannel) bool {
-	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
+	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c) || outlivesStream(c)
 }
 
 // claim reports whether the channel may add a subscription to the table, where each UID must appear only once. It returns false if the UID
@@ -212,6 +213,8 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*flow.Channel, dispatche
 		out.Join = joinOf(&c.Spec)
 	} else if isClosed(c) {
 		out.Hosts, out.Closed = nil, true
+	} else if c.Spec.Stream.IsSource() {
+		out.Hosts = nil
 	} else if owner := b.byHost[host]; owner != c {
 		out.Hosts = nil
 		b.problems = append(b.problems, Problem{
@@ -245,6 +248,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*flow.Channel, dispatche
 			}
 			continue
 		}
+		b.addStream(c, out, sub)
 		sub.Policy.Format = format(c, p, whole(c, spec))
 		sub.Paused = sub.Paused || p.Restoring || Paused(c, spec)
 		out.Subscriptions = append(out.Subscriptions, sub)
@@ -306,6 +310,9 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	in := &tables.Subscription{UID: group, Delivery: delivery, Inherits: inheritance(c, s.UID)}
 	if s.Name != nil {
 		in.Name = *s.Name
+	}
+	if of := c.Spec.Stream; of != nil {
+		return b.build(c).Subscription(decodeChannel(c), in), streamspec.Validate(c.Namespace, of)
 	}
 	from := b.identity(c, s)
 	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)

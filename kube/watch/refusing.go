@@ -24,7 +24,7 @@ func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 			return false
 		}
 	}
-	if _, kind := sequence.OwnerOf(c.Name); kind == sequence.SequenceKind || kind == sequence.ParallelKind || c.Spec.Workflow != nil {
+	if _, kind := sequence.OwnerOf(c.Name); kind == sequence.SequenceKind || kind == sequence.ParallelKind || c.Spec.Workflow != nil || c.Spec.Stream != nil {
 		return true
 	}
 	return slices.ContainsFunc(c.Spec.Consumers(), func(s eventingduckv1.SubscriberSpec) bool { return CheckSubscriber(c, &s) == nil })

@@ -51,6 +51,7 @@ type Config struct {
 	RunHistory  RunHistory
 	Dispatchers Dispatchers
 	Tracing     Tracing
+	Streams     Streams `json:",omitzero"`
 }
 
 // History is the "history" section of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both fields, zero
@@ -261,6 +262,7 @@ func (d *document) decodeConfig(root value) {
 					})
 				},
 				"quotas":      func(v value) { v.embedded(func(v value) { quotas(v, &c.Quotas) }) },
+				"streams":     func(v value) { v.embedded(func(v value) { streamSettings(v, &c.Streams) }) },
 				"history":     func(v value) { v.embedded(func(v value) { history(v, &c.History) }) },
 				"run-history": func(v value) { v.embedded(func(v value) { runHistory(v, &c.RunHistory) }) },
 				"namespaces":  func(v value) { v.embedded(func(v value) { c.Namespaces = namespaces(v, chosen) }) },

@@ -86,6 +86,16 @@ func TestTheCRDOfWorkflowsIsAddressableAndKeepsEveryField(t *testing.T) {
 	walk(t, "status", reflect.TypeFor[SidestepWorkflowStatus](), schema.Properties["status"])
 }
 
+func TestTheCRDsOfSourcesAndSinksKeepEveryField(t *testing.T) {
+	for _, of := range []reflect.Type{reflect.TypeFor[SidestepSource](), reflect.TypeFor[SidestepSink]()} {
+		schema := crd(t, of.Name()).Spec.Versions[0].Schema.OpenAPIV3Schema
+		for _, name := range []string{"Spec", "Status"} {
+			field, _ := of.FieldByName(name)
+			walk(t, of.Name()+"."+name, field.Type, schema.Properties[strings.ToLower(name)])
+		}
+	}
+}
+
 // walk checks recursively that the schema has every field of a Go type.
 func walk(t *testing.T, path string, of reflect.Type, schema apiextensionsv1.JSONSchemaProps) {
 	t.Helper()

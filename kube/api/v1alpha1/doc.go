@@ -1,4 +1,5 @@
-// Package v1alpha1 defines the API group messaging.sidestep.dev/v1alpha1, with the kinds SidestepChannel and SidestepWorkflow.
+// Package v1alpha1 defines the API group messaging.sidestep.dev/v1alpha1, with the kinds SidestepChannel, SidestepWorkflow,
+// SidestepSource and SidestepSink.
 //
 //	user, Sequence, Channel ----> spec.delivery, ordering, shortCircuit
 //	subscription controller ----> spec.subscribers --+

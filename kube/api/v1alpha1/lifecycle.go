@@ -86,14 +86,21 @@ func (*SidestepChannel) GetGroupVersionKind() schema.GroupVersionKind {
 
 var _ duckv1.KRShaped = (*SidestepChannel)(nil)
 
-// Recipient returns the object that token audiences and EventPolicies refer to. That is the Broker or workflow that owns the
-// channel, or else the channel itself. An owner's metadata is returned without labels.
+// Recipient returns the object that token audiences and EventPolicies refer to. That is the Broker, workflow, source or sink that
+// owns the channel, or else the channel itself. An owner's metadata is returned without labels.
 func (c *SidestepChannel) Recipient() (schema.GroupVersionKind, metav1.ObjectMeta) {
 	if b := c.Spec.Broker; b != nil {
 		return eventingv1.SchemeGroupVersion.WithKind("Broker"), metav1.ObjectMeta{Namespace: c.Namespace, Name: b.Name, UID: b.UID}
 	}
 	if w := c.Spec.Workflow; w != nil {
 		return GroupVersion.WithKind(WorkflowKind), metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, UID: w.Subscriber.UID}
+	}
+	if s := c.Spec.Stream; s != nil {
+		kind := SinkKind
+		if s.IsSource() {
+			kind = SourceKind
+		}
+		return GroupVersion.WithKind(kind), metav1.ObjectMeta{Namespace: c.Namespace, Name: s.Name, UID: s.Subscriber.UID}
 	}
 	return c.GetGroupVersionKind(), c.ObjectMeta
 }

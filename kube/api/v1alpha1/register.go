@@ -17,6 +17,12 @@ const (
 // WorkflowKind is the kind of a SidestepWorkflow.
 const WorkflowKind = "SidestepWorkflow"
 
+// The kinds that read and write the user's own topics and streams.
+const (
+	SourceKind = "SidestepSource"
+	SinkKind   = "SidestepSink"
+)
+
 // RoleLabel names the role of each object that Sidestep creates for channels and sidecars.
 const RoleLabel = "messaging.sidestep.dev/role"
 
@@ -26,6 +32,7 @@ var GroupVersion = schema.GroupVersion{Group: Group, Version: Version}
 // AddToScheme adds the kinds of this package to a scheme.
 func AddToScheme(s *runtime.Scheme) error {
 	s.AddKnownTypes(GroupVersion, &SidestepChannel{}, &SidestepChannelList{}, &SidestepWorkflow{}, &SidestepWorkflowList{})
+	s.AddKnownTypes(GroupVersion, &SidestepSource{}, &SidestepSourceList{}, &SidestepSink{}, &SidestepSinkList{})
 	metav1.AddToGroupVersion(s, GroupVersion)
 	return nil
 }

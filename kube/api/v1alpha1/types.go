@@ -84,6 +84,9 @@ type SidestepChannelSpec struct {
 	// Workflow is set on the channel of a SidestepWorkflow. Our controller alone writes the whole spec of such a channel.
 	// +optional
 	Workflow *WorkflowOfChannel `json:"workflow,omitempty"`
+	// Stream is set on the channel of a SidestepSource or SidestepSink. Our controller alone writes the whole spec of such a channel.
+	// +optional
+	Stream *StreamOfChannel `json:"stream,omitempty"`
 }
 
 // History configures the run history of a flow.
@@ -162,7 +165,7 @@ type TriggerOfChannel struct {
 }
 
 // Consumers returns the subscribers that have a group in the channel's log: its Subscriptions, or
-// the Broker, Trigger or workflow that owns the channel.
+// the Broker, Trigger, workflow, source or sink that owns the channel.
 func (s *SidestepChannelSpec) Consumers() []eventingduckv1.SubscriberSpec {
 	switch {
 	case s.Broker != nil:
@@ -171,6 +174,8 @@ func (s *SidestepChannelSpec) Consumers() []eventingduckv1.SubscriberSpec {
 		return []eventingduckv1.SubscriberSpec{s.Trigger.Subscriber}
 	case s.Workflow != nil:
 		return s.Workflow.consumers()
+	case s.Stream != nil:
+		return []eventingduckv1.SubscriberSpec{s.Stream.Subscriber}
 	}
 	return s.Subscribers
 }

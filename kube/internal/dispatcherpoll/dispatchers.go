@@ -47,6 +47,8 @@ type Want struct {
 	Shared bool
 	// Partitions and Workflows require every dispatcher to support partitioned logs and workflows, respectively.
 	Partitions, Workflows bool
+	// Streams requires every dispatcher to support sources and sinks.
+	Streams bool
 }
 
 // Finding describes how the dispatchers differ from the wanted state. Its strings are messages for users, or "" if all is well.
@@ -61,7 +63,7 @@ type Finding struct {
 	// Elsewhere names a dispatcher that has not switched to the wanted backends. Alone names one that still assumes a single subscription,
 	// and so deletes payloads right after delivery.
 	Elsewhere, Alone string
-	// Former names a dispatcher that is too old to support partitions or workflows.
+	// Former names a dispatcher that is too old to support partitions, workflows, sources or sinks.
 	Former string
 	// Missing maps a subscription's UID to the reason why it gets no deliveries. Working subscriptions have no entry.
 	Missing map[types.UID]string
@@ -122,6 +124,9 @@ func (w *Want) compare(key string, replies []Reply) Finding {
 		}
 		if w.Workflows && !r.Answer.Workflows {
 			note(&f.Former, r, "is of an older release, which knows no workflows")
+		}
+		if w.Streams && !r.Answer.Streams {
+			note(&f.Former, r, "is of an older release, which knows no sources and sinks")
 		}
 		if w.Shared && !r.Answer.Shares(key, string(w.UID)) {
 			note(&f.Alone, r, "has yet to learn that there will be another subscription")

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // Path is the status endpoint on a dispatcher's admin server.
@@ -51,6 +53,8 @@ type Answer struct {
 	Webhooks bool `json:"webhooks,omitempty"`
 	// TaskLabels is true if the replica accepts labels on a workflow's tasks. Older releases omit it.
 	TaskLabels bool `json:"taskLabels,omitempty"`
+	// Streams is true if the replica can run sources and sinks. Older releases omit it.
+	Streams bool `json:"streams,omitempty"`
 	// NotBesideFormer is the reason why an older release cannot run alongside the replica, or "" if it can. Releases that predate
 	// the field omit it.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
@@ -112,6 +116,8 @@ type Channel struct {
 	// all of them, and has finished the publishes that began before the switch.
 	Place  Place `json:"place,omitzero"`
 	Joined bool  `json:"joined,omitempty"`
+	// Stream is set on the channel of a sink, and of a source that this replica reads.
+	Stream *stream.Status `json:"stream,omitempty"`
 }
 
 // Subscription is the state of a subscription in a replica's table.

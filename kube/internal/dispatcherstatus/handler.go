@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/stream"
 )
 
 // Entry describes one channel in a routing table that the dispatcher has applied.
@@ -52,6 +54,8 @@ type Handler struct {
 	Circles, LimitsNotKept func() map[string][]string
 	// Grants, if not nil, supplies Answer.Secrets. Set it before using the Handler.
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
+	// Streams, if not nil, supplies Channel.Stream, keyed by channel. Set it before using the Handler.
+	Streams func() map[string]stream.Status
 
 	table Table
 	large chan struct{} // one slot for each large request that is being served
@@ -113,9 +117,13 @@ func (r *Handler) Answer(c *Call) *Answer {
 	r.mu.Unlock()
 	// Read the epochs after the channels. Otherwise we could report a channel from a newer routing table than the epoch says.
 	a := &Answer{
-		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true, TaskLabels: true,
+		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true, TaskLabels: true, Streams: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),
 		Channels: make(map[string]Channel, len(found)),
+	}
+	var streams map[string]stream.Status
+	if r.Streams != nil {
+		streams = r.Streams()
 	}
 	for name, n := range found {
 		subs := make(map[string]Subscription, len(n.Subscriptions))
@@ -129,6 +137,9 @@ func (r *Handler) Answer(c *Call) *Answer {
 		c := Channel{UID: n.UID, Draining: n.Draining, Shared: n.Shared, Changed: n.changed, Subscriptions: subs}
 		if r.Resources != nil {
 			c.Place, c.Joined = r.Resources.Place(name)
+		}
+		if status, has := streams[name]; has {
+			c.Stream = &status
 		}
 		a.Channels[name] = c
 	}

@@ -112,6 +112,11 @@ func (rb *Rollback) refuseNew(ctx context.Context) error {
 		if slices.ContainsFunc(c.Status.Positions, func(p v1alpha1.Position) bool { return p.Group != "" }) {
 			return fmt.Errorf("channel %s/%s is from a backup, and an older release would not find its events: delete its flow, and apply it again", c.Namespace, c.Name)
 		}
+		if c.Spec.Stream != nil {
+			kind, owner := c.Recipient()
+			return fmt.Errorf("an older release has no sources and sinks, and would lose their events: delete them all first, such as the %s %s/%s, "+
+				"and deliver or drop what \"kubectl sidestep removed\" lists then", kind.Kind, owner.Namespace, owner.Name)
+		}
 		if w := c.Spec.Workflow; w != nil {
 			workflows = append(workflows, c.Namespace+"/"+channellog.NameOf(&w.Subscriber))
 		} else if b := c.Spec.Broker; b != nil {

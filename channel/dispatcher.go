@@ -102,8 +102,10 @@ func (d *Dispatcher) hooks() engine.Hooks {
 			flow.RunsWorkflow: func(t engine.Task, s *flow.Step) engine.Outcome {
 				return d.workflows.Run(t, t.Budget(), t.Writer(), t.Reporter(), s)
 			},
-			flow.ReadsStream:  streams.Refuse,
-			flow.WritesStream: d.streams.Write,
+			flow.ReadsStream: func(t engine.Task, s *flow.Step) engine.Outcome { return streams.Refuse(t, t.Reporter(), s) },
+			flow.WritesStream: func(t engine.Task, s *flow.Step) engine.Outcome {
+				return d.streams.Write(t, t.Budget(), t.Reporter(), s)
+			},
 		},
 		Checks: []engine.Check{
 			{Name: "is its run cancelled?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.runs.Check(t, s) }},

@@ -38,6 +38,22 @@ type Engine interface {
 	Tight(*event.Event) bool
 }
 
+// Task is the part of engine.Task that the steps of sources and sinks use.
+type Task interface {
+	Context() context.Context
+	At() engine.LegState
+}
+
+// Memory is the part of engine.TaskBudget that sinks use.
+type Memory interface {
+	Grow(n int64) error
+}
+
+// Reporter is the part of engine.TaskReporter that the steps use.
+type Reporter interface {
+	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
+}
+
 // Deps is what a Runtime uses. Claims may be nil.
 type Deps struct {
 	driver.Config

@@ -81,7 +81,7 @@ func (rt *Runtime) offerWriter(ctx context.Context, c *client) error {
 
 // Write implements the step kind flow.WritesStream. An event waits through any outage, as it would for the backend. It becomes a dead
 // letter only if it can never be written.
-func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
+func (rt *Runtime) Write(t Task, memory Memory, reporter Reporter, s *flow.Step) engine.Outcome {
 	rt.mu.RLock()
 	c := rt.clients[s.UID]
 	rt.mu.RUnlock()
@@ -93,10 +93,10 @@ func (rt *Runtime) Write(t engine.Task, s *flow.Step) engine.Outcome {
 	if c.output.writer == nil {
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
-	attempt, run := t.Reporter().Begin(s, c.output.address, "", "", t.At().Pauses+1), flow.RunOf(t.At().Event)
+	attempt, run := reporter.Begin(s, c.output.address, "", "", t.At().Pauses+1), flow.RunOf(t.At().Event)
 	defer attempt.End(nil)
 	attempt.Called().Store(time.Now().UnixNano())
-	err := rt.write(t, c.output.writer, attempt.Hop().Event, run.Key(s.IdentityFor(run.Way)))
+	err := rt.write(t.Context(), memory, c.output.writer, attempt.Hop().Event, run.Key(s.IdentityFor(run.Way)))
 	switch {
 	case err == nil:
 		c.report.records.Add(1)
@@ -133,20 +133,20 @@ func failForGood(attempt engine.Attempt, why error) engine.Outcome {
 	return o
 }
 
-func (rt *Runtime) write(t engine.Task, w driver.Writer, e *event.Event, key string) (err error) {
+func (rt *Runtime) write(ctx context.Context, memory Memory, w driver.Writer, e *event.Event, key string) (err error) {
 	if size := e.Size(); e.Payload != nil {
 		if size > maxInlineBytes {
 			return fmt.Errorf("%w: it has %d bytes, and a sink writes at most %d", driver.ErrRejected, size, maxInlineBytes)
 		}
-		if err := t.Budget().Grow(size); err != nil {
+		if err := memory.Grow(size); err != nil {
 			return fmt.Errorf("%w: wait for memory: %w", event.ErrPayloadUnavailable, err)
 		}
 		defer rt.Budget.Release(size)
-		if e, err = inline(t.Context(), e); err != nil {
+		if e, err = inline(ctx, e); err != nil {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return w.Write(ctx, e, key)
 }

@@ -115,8 +115,8 @@ func (r *reading) storeInvalid(ctx context.Context, own *flow.Channel, e *event.
 }
 
 // Refuse implements the step kind flow.ReadsStream: each event in a source's own log becomes a dead letter, also after a redrive.
-func Refuse(t engine.Task, s *flow.Step) engine.Outcome {
+func Refuse(t Task, reporter Reporter, s *flow.Step) engine.Outcome {
 	why := cmp.Or(t.At().Event.Get(errorAttribute), "a source takes no events")
 	from := addressOf(&s.Source.Endpoint, s.Source.Stream+strings.Join(s.Source.Topics, ","))
-	return failForGood(t.Reporter().Begin(s, from, "", "", 1), errors.New(why))
+	return failForGood(reporter.Begin(s, from, "", "", 1), errors.New(why))
 }

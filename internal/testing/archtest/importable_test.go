@@ -41,7 +41,7 @@ func TestTheCoreIsInMakeTest(t *testing.T) {
 		return strings.Fields(strings.ReplaceAll(string(out), "./", ""))
 	}
 	light := part("light")
-	clients := []string{"channel/backend/kafkabackend/...", "claimcheck/blobstore", "claimcheck/stores", "internal/kafka/...", "kube/...", "cmd/controller", "cmd/sidestep"}
+	clients := []string{"channel/backend/kafkabackend/...", "claimcheck/blobstore", "claimcheck/stores", "internal/kafka/...", "internal/stream/kafkastream", "kube/...", "cmd/controller", "cmd/sidestep"}
 	for _, name := range part("all") {
 		if !anyMatch(clients, name) && !slices.Contains(light, name) {
 			t.Errorf("the tests of %s link a large client\n\tinstead: begin the files that need it with //go:build !lean", name)

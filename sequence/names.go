@@ -58,6 +58,12 @@ func (b *Broker) ChannelName() string { return b.Name + brokerSuffix }
 // ChannelName returns the name of the channel that takes the Trigger's events.
 func (t *Trigger) ChannelName() string { return t.Name + triggerSuffix }
 
+// SourceChannel returns the name of a SidestepSource's channel, and of that channel's only subscription.
+func SourceChannel(name string) string { return name + "-kn-source" }
+
+// SinkChannel returns the name of a SidestepSink's channel, and of that channel's only subscription.
+func SinkChannel(name string) string { return name + "-kn-sink" }
+
 // Entrances returns the three names that a flow's first channel can have, depending on whether it is a Sequence, Parallel or Broker.
 func Entrances(flow string) []string {
 	return []string{flow + sequenceInfix + "0", flow + parallelInfix, flow + brokerSuffix}

@@ -27,12 +27,6 @@ const (
 // both are equal, so a step may set another key.
 const BinaryKeyAttribute = "binarykey"
 
-// SourceChannel returns the name of a source's channel, and of that channel's only subscription.
-func SourceChannel(name string) string { return name + "-kn-source" }
-
-// SinkChannel returns the name of a sink's channel, and of that channel's only subscription.
-func SinkChannel(name string) string { return name + "-kn-sink" }
-
 // Endpoint is what sources and sinks have in common. Exactly one of BootstrapServers and URL is set.
 type Endpoint struct {
 	// Namespace and Name identify the SidestepSource or SidestepSink.

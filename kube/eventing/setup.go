@@ -21,12 +21,12 @@ import (
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
-	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/dispatcherpoll"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/kube/sink"
 	"github.com/sidestep-dev/sidestep/kube/watch"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // workers is the number of concurrent reconciliations per kind. They mostly wait for the API server.
@@ -75,8 +75,8 @@ func AddWith(m ctrl.Manager, direct client.Reader, domain string, features func(
 	}
 	brokers, triggers, flows := &Brokers{shared()}, &Triggers{shared()}, &workflows{shared(), o}
 	if o.Dispatchers != nil {
-		sources := &streams{shared(), new(v1alpha1.SidestepSource), stream.SourceChannel, o.Dispatchers}
-		sinks := &streams{shared(), new(v1alpha1.SidestepSink), stream.SinkChannel, o.Dispatchers}
+		sources := &streams{shared(), new(v1alpha1.SidestepSource), sequence.SourceChannel, o.Dispatchers}
+		sinks := &streams{shared(), new(v1alpha1.SidestepSink), sequence.SinkChannel, o.Dispatchers}
 		err = errors.Join(sources.setup(m, "source"), sinks.setup(m, "sink"))
 	}
 	return errors.Join(err, m.Add(named), m.Add(brokers.Refs), m.Add(triggers.Refs), m.Add(flows.Refs),

@@ -18,7 +18,6 @@ import (
 	ctrlreconcile "sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
-	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 	"github.com/sidestep-dev/sidestep/kube/internal/informers"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -84,7 +83,7 @@ func ofBroker(_ context.Context, b client.Object) []ctrlreconcile.Request {
 
 // ofSink is ofBroker for a SidestepSink.
 func ofSink(_ context.Context, s client.Object) []ctrlreconcile.Request {
-	return []ctrlreconcile.Request{{NamespacedName: client.ObjectKey{Namespace: s.GetNamespace(), Name: stream.SinkChannel(s.GetName())}}}
+	return []ctrlreconcile.Request{{NamespacedName: client.ObjectKey{Namespace: s.GetNamespace(), Name: sequence.SinkChannel(s.GetName())}}}
 }
 
 // everything returns every channel, after a change that concerns them all.

@@ -96,14 +96,14 @@ func (d *document) decodeSource(root value) {
 		},
 	}, fields{"stream": intoString(&s.Stream), "subjects": intoStrings(&s.Subjects)}, "sink")
 	d.reportMistakes(root, s.Validate())
-	o.channel, d.load.set.sources = stream.SourceChannel(s.Name), append(d.load.set.sources, o)
+	o.channel, d.load.set.sources = sequence.SourceChannel(s.Name), append(d.load.set.sources, o)
 }
 
 func (d *document) decodeSink(root value) {
 	s := new(stream.Sink)
 	key := d.decodeEndpoint(root, &s.Endpoint, fields{"topic": intoString(&s.Topic)}, fields{"subject": intoString(&s.Subject)})
 	d.reportMistakes(root, s.Validate())
-	d.load.set.sinks = append(d.load.set.sinks, &streamObject{key: key, channel: stream.SinkChannel(s.Name), sink: s})
+	d.load.set.sinks = append(d.load.set.sinks, &streamObject{key: key, channel: sequence.SinkChannel(s.Name), sink: s})
 }
 
 func (b *tableBuilder) addStreams(channels map[string]*flow.Channel) {

@@ -15,6 +15,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/internal/stream/driver"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // wantStatus waits a minute, and checks the problem of a source or sink.
@@ -195,7 +196,7 @@ func TestSink_WaitsThroughAnOutageAndGetsTheKeys(t *testing.T) {
 func TestSink_TakesEventsWithoutAKeyWithoutAWarning(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.Apply(topicToTopic()...)
-		w.Publish(stream.SinkChannel("out"), NewEvent("1"))
+		w.Publish(sequence.SinkChannel("out"), NewEvent("1"))
 		if s := w.wantStatus(sinkLog, "", ""); s.Records != 1 || w.KeysMissing != 0 {
 			t.Errorf("%d are written, and %d count as lacking a key", s.Records, w.KeysMissing)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/internal/stream/driver"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 const (
@@ -233,9 +234,9 @@ func withEnds(table ...*channel.Channel) []*channel.Channel {
 		return &channel.Channel{Namespace: "ns", Name: name, Ordered: true, Subscriptions: []*channel.Subscription{s}}, s
 	}
 	at := stream.Endpoint{Namespace: "ns", BootstrapServers: []string{"kafka:9092"}, Secret: "login"}
-	sink, writes := newChannel(stream.SinkChannel("out"))
+	sink, writes := newChannel(sequence.SinkChannel("out"))
 	tables.AsSink(sink, writes, &stream.Sink{Endpoint: at, Topic: "bills"})
-	source, reads := newChannel(stream.SourceChannel("in"))
+	source, reads := newChannel(sequence.SourceChannel("in"))
 	reads.Reply = &channel.Destination{Channel: table[0].LogName()}
 	tables.AsSource(source, reads, &stream.Source{Endpoint: at, Topics: []string{"orders"}})
 	return append(table, sink, source)

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/sidestep-dev/sidestep/internal/stream"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -120,7 +119,7 @@ func (f *flow) channel(ctx context.Context, full string) {
 		f.want("", kind, namespace, flow)
 		return
 	}
-	if strings.HasSuffix(name, stream.SourceChannel("")) || strings.HasSuffix(name, stream.SinkChannel("")) {
+	if strings.HasSuffix(name, sequence.SourceChannel("")) || strings.HasSuffix(name, sequence.SinkChannel("")) {
 		return // a replay reads and writes no topic
 	}
 	// A generic Channel is backed by a SidestepChannel of the same name. Capture the Channel if it exists.

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
-	"github.com/sidestep-dev/sidestep/internal/stream"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 // flowName returns the flow that a step is part of, or else its channel: "namespace/name".
@@ -191,7 +191,7 @@ func (a *app) flow(f *Fleet, all []adminapi.Step, name string) ([]adminapi.Step,
 	if len(found) > 0 {
 		return found, nil
 	}
-	for _, channel := range []string{stream.SourceChannel(name), stream.SinkChannel(name)} {
+	for _, channel := range []string{sequence.SourceChannel(name), sequence.SinkChannel(name)} {
 		if slices.ContainsFunc(all, func(s adminapi.Step) bool { return strings.HasSuffix("/"+s.Channel, "/"+channel) }) {
 			return a.flow(f, all, channel)
 		}

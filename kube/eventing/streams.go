@@ -207,7 +207,7 @@ func (w *streamWork) followDispatchers(ctx context.Context, working string) (lag
 	report := w.dispatchers.StreamStatus(ctx, client.ObjectKeyFromObject(c))
 	switch {
 	case watch.Paused(c, &c.Spec.Stream.Subscriber) && (report == nil || report.Ready()):
-		manage.MarkTrueWithReason(streaming, "Paused", "to go on: kubectl sidestep resume %s/%s", c.Namespace, c.Name)
+		manage.MarkTrueWithReason(streaming, "Paused", "to go on: kubectl sidestep -n %s resume %s", c.Namespace, c.Name)
 	case report == nil:
 		manage.MarkUnknown(streaming, "NotRunning", "no dispatcher runs it just now; if that lasts, see the SidestepChannel %s", c.Name)
 	case report.Ready():

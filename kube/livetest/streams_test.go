@@ -173,6 +173,9 @@ func TestASourceFeedsASinkOnceServerSecretAndPolicyAllowIt(t *testing.T) {
 }
 
 func TestEventsOfADeletedSinkWaitAndCanStillBeWritten(t *testing.T) {
+	if os.Getenv("SIDESTEP_LONG") == "" {
+		t.Skip("waits for a drain and a move: set SIDESTEP_LONG=1")
+	}
 	w := begin(t)
 	w.configure(map[string]string{"dispatch": "drainOnDelete: 1s"})
 	server, js, login := w.usersNATS()

@@ -109,9 +109,11 @@ func (w *window) finish(e *entry, stored bool) (next *entry) {
 		w.advance(e.partition)
 	}
 	if e.follower != nil {
-		return e.follower
+		// Let the other keys go first. Neighbours of one key in the flow's log would each take a slot, and only one could be called.
+		w.ready = append(w.ready, e.follower)
+	} else {
+		delete(w.lastOf, e.key)
 	}
-	delete(w.lastOf, e.key)
 	if len(w.ready) == 0 {
 		w.workers--
 		return nil

@@ -7,7 +7,7 @@ import (
 
 const (
 	// A subscriber remembers its recent acks, so that it can recognize redeliveries. Normally it forgets them after a while. If it has
-	// fewAcks or more, it asks the server, and forgets only the acks that the server has processed.
+	// fewAcks or more, or its log is ordered, it asks the server, and forgets only the acks that the server has processed.
 	fewAcks = 256
 	// maxRecentAcks limits the entries in each of the two maps of recentAcks.
 	maxRecentAcks = 1 << 19
@@ -65,7 +65,8 @@ func (m *member) forgetAcks(now time.Time) {
 		return
 	}
 	m.turned = now
-	if r.len() >= fewAcks {
+	// A slow server can redeliver an acked record at any later time. In an ordered log, that record would follow newer records of its key.
+	if r.len() >= fewAcks || m.order != nil {
 		m.asking = m.b.spawn(m.askSettled)
 		return
 	}

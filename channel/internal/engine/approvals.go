@@ -43,8 +43,16 @@ func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)
 	}
-	return new(event.Event).Inherit(e, s.Channel.Carry).Attributes
+	names := s.Channel.Carried()
+	if len(e.Get("partitionkey")) > maxSavedKey {
+		names = s.Channel.Carry
+	}
+	return new(event.Event).Inherit(e, names).Attributes
 }
+
+// maxSavedKey bounds the key that an ordered flow saves. Each level of nesting adds an escaped copy to the record's headers, which
+// backends limit.
+const maxSavedKey = 512
 
 func isTriggerOf(s *flow.Step, broker *flow.Channel) bool {
 	return s.Channel.Trigger != nil && s.Channel.Trigger.Broker == broker.LogName()

@@ -93,3 +93,35 @@ func TestOrder_RepeatsEndOnTheNewestEventAtLaterSteps(t *testing.T) {
 		}
 	})
 }
+
+func TestOrder_TheKeyOutlastsAnUnorderedInnerFlow(t *testing.T) {
+	for name, c := range map[string]struct{ key, inner, want string }{
+		"inherited":             {"a", "", "a"},
+		"set by the inner flow": {"a", "b", "b"},
+		"too long to save":      {strings.Repeat("/", 20000), "", ""},
+	} {
+		Bubble(t, name, func(t *testing.T) {
+			w := NewWorld(t)
+			defer w.Stop()
+			table := Sequence(3, channel.Always, nil)
+			for _, outer := range AsSequence("outer", table[:2]) {
+				outer.Ordered = true
+			}
+			AsSequence("inner", table[2:])
+			table[0].Subscriptions[0].Subscriber, table[0].Subscriptions[0].Calls = nil, "ns/c2"
+			table[1].Subscriptions[0].Reply = nil
+			answer := NewEvent("new")
+			if c.inner != "" {
+				answer = Keyed("new", c.inner)
+			}
+			w.Step("http://s2", func(*egress.Request) egress.Result { return egress.Result{Status: 200, Reply: answer} })
+			w.Step("http://s1", Accept)
+			w.Apply(table...)
+			w.Publish("c0", Keyed("1", c.key))
+			time.Sleep(time.Minute)
+			if got := w.Called("http://s1")[0].Event.Get("partitionkey"); got != c.want {
+				t.Errorf("the step after the inner flow got the key %.20q, want %q", got, c.want)
+			}
+		})
+	}
+}

@@ -145,7 +145,7 @@ simulate: ## ten thousand histories each of the engine with faults and of the re
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; several hours on two cores)
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 6h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 6h -v -p 1 -parallel 3 ./cmd/dispatcher/ ./channel/backend/natsbackend/ ./channel/backend/kafkabackend/ ./internal/natsserver/store/ ./internal/stream/kafkastream/
 
 lint: lint-code ## format, vet, staticcheck, tidy and generated files
 	@hack/check-generated

@@ -24,7 +24,7 @@ func documentedBilling(s *site, server string) string {
 	find := func(pattern string) string { return string(regexp.MustCompile(pattern).FindSubmatch(page)[1]) }
 	file := strings.NewReplacer(
 		`  bootstrapServers: ["127.0.0.1:9092"]`+"\n", "", "topics: [orders]", find("the source . `(.*)`"), "topic: bills", find("the sink . `(.*)`"),
-		"http://127.0.0.1:9301/price", s.step("price"), "http://127.0.0.1:9301/tax", s.step("tax"),
+		"http://127.0.0.1:9400/price", s.step("price"), "http://127.0.0.1:9400/tax", s.step("tax"),
 	).Replace(find("(?s)```yaml\n(.*?)```"))
 	return strings.ReplaceAll(file, "127.0.0.1:4222", server)
 }

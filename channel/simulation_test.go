@@ -630,11 +630,19 @@ func (s *simulation) checkOrder(i int) {
 	}
 }
 
+// countedFailures returns an event's failures at step i that use up attempts. A 429 does not use up an unrepeatable step's only attempt.
+func (s *simulation) countedFailures(i int, id string) []egress.Result {
+	step := s.table[i].Subscriptions[0]
+	return slices.DeleteFunc(slices.Clone(s.at[i].failed[id]), func(r egress.Result) bool {
+		return step.Unrepeatable && step.Policy.Retry == 0 && r.Status == 429
+	})
+}
+
 // checkAttempts checks that each event had exactly the attempts at step i that the policy allows.
 func (s *simulation) checkAttempts(i int) {
 	log, retry := s.at[i], s.table[i].Subscriptions[0].Policy.Retry
 	for id := range log.first {
-		failed := log.failed[id]
+		failed := s.countedFailures(i, id)
 		final := slices.IndexFunc(failed, func(r egress.Result) bool { return !egress.Retryable(r) })
 		switch {
 		case log.buried[id] && log.answered[id] == 0 && (len(failed) == retry+1 || final == len(failed)-1) && len(failed) > 0:
@@ -665,7 +673,7 @@ func TestIntent_NoSimulatedHistoryRepeatsACallOrLosesAnEvent(t *testing.T) {
 		step.Unrepeatable, step.Policy.Retry = true, int(seed/3%2)
 		s.run()
 		for id := range s.at[at].first {
-			if calls := s.at[at].answered[id] + len(s.at[at].failed[id]); calls > 1+step.Policy.Retry {
+			if calls := s.at[at].answered[id] + len(s.countedFailures(at, id)); calls > 1+step.Policy.Retry {
 				t.Errorf("seed %d: step %d has %d retries, and has got event %s %d times", seed, at, step.Policy.Retry, id, calls)
 			}
 		}

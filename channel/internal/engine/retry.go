@@ -199,8 +199,8 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 // uncounted reports whether a failed attempt is exempt from the retry limit. That is normally so if the target was only busy.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
-	case isUnrepeatable(s, at.Leg) && (at.maxAttempts(s) == 1 || at.overridesRetry(s)) && NotSent(res):
-		// This at-most-once destination has a single attempt. Do not spend it on a request that was never sent.
+	case isUnrepeatable(s, at.Leg) && (at.maxAttempts(s) == 1 || at.overridesRetry(s)) && (NotSent(res) || res.Status == http.StatusTooManyRequests):
+		// This at-most-once destination has a single attempt. Do not spend it on a request that was never sent, or was refused with 429.
 	case errors.Is(res.Err, egress.ErrHandshake) && (at.Tried.UncountedSince.IsZero() || time.Since(at.Tried.UncountedSince) < handshakeGrace):
 	case !res.Busy:
 		return false

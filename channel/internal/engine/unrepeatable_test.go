@@ -257,3 +257,27 @@ func TestUnrepeatable_AFailedDialUsesNoAttempt(t *testing.T) {
 		})
 	}
 }
+
+// The step answers no other requests, so the client does not report it as busy.
+func TestUnrepeatable_A429UsesNoAttempt(t *testing.T) {
+	for busy, dead := range map[time.Duration]int{5 * time.Minute: 0, time.Hour: 1} {
+		Bubble(t, busy.String(), func(t *testing.T) {
+			w := NewPayloadWorld(t)
+			defer w.Stop()
+			began, taken := time.Now(), 0
+			w.Step("http://s0", func(q *egress.Request) egress.Result {
+				if time.Since(began) < busy {
+					return Status(429, "")(q)
+				}
+				taken++
+				return Accept(q)
+			})
+			w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { s.Unrepeatable = true })...)
+			w.Publish("c0", NewEvent("1"))
+			w.Sleep(15 * time.Minute)
+			if got := len(w.AllLetters()); taken != 1-dead || got != dead {
+				t.Errorf("taken %d times and %d dead letters, want %d and %d", taken, got, 1-dead, dead)
+			}
+		})
+	}
+}

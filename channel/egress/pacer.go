@@ -2,6 +2,7 @@ package egress
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 )
@@ -19,6 +20,8 @@ const (
 	turnWait = 3 * time.Second
 	// lateTurn keeps the rate accurate: if an event is sent up to this much too late, the next pause is shortened to make up for it.
 	lateTurn = 20 * time.Millisecond
+	// maxLag is how long a request may wait at a later pacer before the earlier pacer is held back.
+	maxLag = 250 * time.Millisecond
 )
 
 // pacer spreads events to one host and port evenly over time.
@@ -86,6 +89,27 @@ func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 		due.Stop()
 		return false
 	}
+}
+
+// respace spreads out requests that have passed the earlier pacer, and have then bunched up in another wait. They tie up slots, so the
+// earlier pacer is held back until they have left. An error matches ErrNoPlace, which tells the caller that nothing was sent.
+func (p *pacer) respace(ctx context.Context, earlier *pacer, rate float64, s *slot) error {
+	if rate <= 0 {
+		return nil
+	}
+	since := time.Now()
+	for !p.turn(ctx, newQueue(), rate) {
+		if ctx.Err() != nil {
+			s.waited += max(time.Since(since), 1) // FoundNoPlace ignores a zero wait
+			return fmt.Errorf("%w: %w", ErrNoPlace, context.Cause(ctx))
+		}
+	}
+	if s.waited += time.Since(since); time.Since(since) > maxLag {
+		earlier.mu.Lock()
+		defer earlier.mu.Unlock()
+		earlier.last = time.Now().Add(lateTurn) // its next turn then comes just after p's next turn
+	}
+	return nil
 }
 
 // take records a send and returns 0 if the given pause has elapsed since the previous send. Otherwise it returns the time left to wait.

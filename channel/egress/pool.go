@@ -33,13 +33,14 @@ type conn struct {
 // pool holds the idle connections of our own HTTP client (lean.go) to one host:port. All URLs there share it, and it survives
 // routing table changes. Requests sent with net/http use other connections, but count against the same limiter.
 type pool struct {
-	addr     string
-	dial     dialFunc
-	limiter  *limiter
-	pacer    *pacer
-	renewal  renewal
-	forCalls bool
-	chosen   atomic.Pointer[pool] // the pool of the pod that was last called directly, bypassing addr
+	addr    string
+	dial    dialFunc
+	limiter *limiter
+	// A request passes these pacers before it waits for a slot, when it has the slot, and after Request.BeforeSend.
+	pacer, slotPacer, sendPacer *pacer
+	renewal                     renewal
+	forCalls                    bool
+	chosen                      atomic.Pointer[pool] // the pool of the pod that was last called directly, bypassing addr
 
 	mu     sync.Mutex
 	idle   []*conn // most recently used last
@@ -50,7 +51,7 @@ type pool struct {
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 func newPool(addr string, dial dialFunc, limit int) *pool {
-	return &pool{addr: addr, dial: dial, limiter: newLimiter(limit), pacer: newPacer()}
+	return &pool{addr: addr, dial: dial, limiter: newLimiter(limit), pacer: newPacer(), slotPacer: newPacer(), sendPacer: newPacer()}
 }
 
 // pool returns the pool for targets at addr without a LimitKey. c.mu must be held.
@@ -151,7 +152,7 @@ func (p *pool) reap(t time.Time) (unused bool) {
 	}
 	old := append([]*conn(nil), p.idle[:n]...)
 	p.idle = append(p.idle[:0], p.idle[n:]...)
-	unused = len(p.idle) == 0 && p.limiter.unusedSince(t) && p.pacer.idle()
+	unused = len(p.idle) == 0 && p.limiter.unusedSince(t) && p.pacer.idle() && p.sendPacer.idle()
 	p.mu.Unlock()
 	for _, c := range old {
 		c.Close()

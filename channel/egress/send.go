@@ -36,12 +36,19 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	}
 	began, o := time.Now(), unclear
 	defer func() { e.release(&s, began, o, &res) }() // deferred, so that a panic also frees the slot
+	// Do most of the waiting before BeforeSend. It may store an intent, after which a crash makes the event a dead letter.
+	if err := e.pool.slotPacer.respace(queue, e.pool.pacer, r.Target.Rate, &s); err != nil {
+		return sendFailed(r.Target, err)
+	}
 	if r.BeforeSend != nil {
 		if err := r.BeforeSend(ctx); err != nil {
 			return Result{Err: err}
 		}
-		began = time.Now()
 	}
+	if err := e.pool.sendPacer.respace(queue, e.pool.slotPacer, r.Target.Rate, &s); err != nil {
+		return sendFailed(r.Target, err)
+	}
+	began = time.Now()
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}

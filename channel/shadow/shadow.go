@@ -294,7 +294,7 @@ func (x *shadow) call(e *shadowEvent) {
 	switch {
 	case x.life.Err() != nil:
 		return // the shadow was stopped, so the result is not needed
-	case res.Busy, errors.Is(res.Err, egress.ErrPayload), errors.Is(res.Err, event.ErrPayloadUnavailable):
+	case res.Busy, egress.FoundNoPlace(&res), errors.Is(res.Err, egress.ErrPayload), errors.Is(res.Err, event.ErrPayloadUnavailable):
 		x.report.Skip() // skip the comparison, because this failure is not the shadow's fault
 		return
 	}

@@ -29,6 +29,8 @@ type limitWorld struct {
 	*PayloadWorld
 	client *egress.Client
 	takes  time.Duration
+	// firstTakes is how much longer the first call of a subject takes.
+	firstTakes time.Duration
 	// refuses returns the status line and headers with which to refuse a subject's nth call, or "" to accept it. n starts at 1.
 	refuses func(subject string, n int) string
 
@@ -80,8 +82,12 @@ func (w *limitWorld) serve(c net.Conn) {
 	w.active[key]++
 	w.times[key], w.most[key] = append(w.times[key], time.Now()), max(w.most[key], w.active[key])
 	status := cmp.Or(w.refuses(key, len(w.times[key])), "204 No Content")
+	takes := w.takes
+	if len(w.times[key]) == 1 {
+		takes += w.firstTakes
+	}
 	w.served.Unlock()
-	time.Sleep(w.takes)
+	time.Sleep(takes)
 	w.served.Lock()
 	w.active[key]--
 	w.served.Unlock()

@@ -118,7 +118,11 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 		ctx = backend.Pipelined(ctx, nil) // the next event of a batch could overtake this event in the later logs
 	}
 	for i := range to {
-		to[i].headers = reservation.inLogOf(to[i].channel).appendTo(to[i].headers)
+		own := reservation.inLogOf(to[i].channel)
+		if len(to) > 1 {
+			own = own.asPartIn(to[i].channel)
+		}
+		to[i].headers = own.appendTo(to[i].headers)
 		// Delete the payload on failure only for the first write (i == 0). After that, a stored record refers to the payload.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err

@@ -1,11 +1,15 @@
 package engine_test
 
 import (
+	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
@@ -114,5 +118,84 @@ func TestDeduplication_DuplicatesAtAPausedStepCountAsOneRun(t *testing.T) {
 		}
 		w.Apply(c...)
 		wantFinished(w, 0)
+	})
+}
+
+// deduplicatingBroker has three Triggers, of which the given number are ordered.
+func deduplicatingBroker(w *PayloadWorld, ordered int, paused bool) []*channel.Channel {
+	all := Broker(w.World.T, channel.Always, [2]string{"x", "a"}, [2]string{"y", "a"}, [2]string{"z", "a"})
+	all[0].Deduplicate = time.Hour
+	for i, c := range all[1:] {
+		c.Ordered, c.Subscriptions[0].Paused = i < ordered, paused
+		w.Step("http://"+c.Name, Accept)
+	}
+	return all
+}
+
+func postToBroker(w *PayloadWorld, eventType string) (repeated bool, _ error) {
+	defer w.Sleep(time.Minute)
+	v := w.Dispatcher.Hold()
+	defer v.Release()
+	repeat, err := w.Dispatcher.Accept(w.World.T.Context(), v.ByName("ns", "b"), Typed("1", eventType), "")
+	return repeat != nil, err
+}
+
+func wantAtEachTrigger(w *PayloadWorld, calls int) {
+	w.World.T.Helper()
+	w.Sleep(time.Minute)
+	for _, name := range []string{"x", "y", "z"} {
+		w.WantCalls("http://"+name, calls)
+	}
+}
+
+func TestDeduplication_ARetryCompletesAHalfWrittenPostToABroker(t *testing.T) {
+	for ordered := 1; ordered <= 3; ordered++ {
+		for _, paused := range []bool{false, true} {
+			Bubble(t, fmt.Sprint(ordered, " ordered, paused ", paused), func(t *testing.T) {
+				var room atomic.Int64 // how many more writes succeed
+				room.Store(1000)
+				w := NewPayloadWorld(t, func(c *channel.Config) {
+					c.Backend = faultbackend.New(c.Backend, func(c faultbackend.Call) faultbackend.Fault {
+						if c.Op == faultbackend.Publish && room.Add(-1) < 0 {
+							return faultbackend.Fault{Do: faultbackend.Fail, Err: backend.ErrFull}
+						}
+						return faultbackend.Fault{}
+					})
+				})
+				defer w.Stop()
+				w.Apply(deduplicatingBroker(w, ordered, paused)...)
+				w.Sleep(time.Minute)
+				room.Store(1)
+				if _, err := postToBroker(w, "a"); err == nil {
+					t.Fatal("the first post has succeeded")
+				}
+				room.Store(1000)
+				for runs := 1; runs <= 2; runs++ {
+					for _, want := range []bool{false, true} {
+						if repeated, err := postToBroker(w, "a"); err != nil || repeated != want {
+							t.Errorf("repeated is %t, want %t; error: %v", repeated, want, err)
+						}
+					}
+					w.Apply(deduplicatingBroker(w, ordered, false)...)
+					wantAtEachTrigger(w, runs)
+					w.Sleep(time.Hour)
+				}
+			})
+		}
+	}
+}
+
+// The first post leaves only the Broker's name in the payload store, as every post to an older release did.
+func TestDeduplication_OrderedTriggersHonourTheBrokersName(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Apply(deduplicatingBroker(w, 2, false)...)
+		for _, eventType := range []string{"unwanted", "a"} {
+			if _, err := postToBroker(w, eventType); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wantAtEachTrigger(w, 0)
 	})
 }

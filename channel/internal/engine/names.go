@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -44,7 +45,8 @@ type Reservation struct {
 	// Optional lets the event proceed unchecked if the payload store is unavailable.
 	Optional bool
 
-	perLog bool // see inLogOf; it is not stored
+	logName string // see asPartIn
+	perLog  bool   // see inLogOf; it is not stored
 }
 
 // reservationHeader holds a record's Reservation. Older releases ignore it, and so deliver duplicates.
@@ -53,8 +55,20 @@ const reservationHeader = "sidestep-once"
 func (c *Reservation) String() string {
 	return strings.Join([]string{
 		c.Namespace, c.Name, c.Entry, strconv.FormatInt(c.At.UnixMilli(), 10), strconv.FormatInt(c.Window.Milliseconds(), 10),
-		c.Caller, c.Proof, strconv.FormatBool(c.Optional),
+		c.Caller, c.Proof, strconv.FormatBool(c.Optional), c.logName,
 	}, ";")
+}
+
+// asPartIn returns the Reservation for one of several writes of a post to a Broker. The post may fail after the write for an ordered
+// Trigger or a workflow. If that record reserved Name, the other Triggers would discard the sender's retry. So it reserves only a name of
+// its own log. Name is reserved when all is written: by Accept, or by the record of the unordered Triggers, which is written last.
+func (c *Reservation) asPartIn(to *flow.Channel) *Reservation {
+	if c == nil || c.perLog || !to.Ordered && !to.IsWorkflow() {
+		return c
+	}
+	part := *c
+	part.logName = scope.Of(c.Name, to.LogName())
+	return &part
 }
 
 // appendTo appends c to headers as a reservationHeader, unless c is nil.
@@ -85,7 +99,7 @@ func parseReservation(text string) *Reservation {
 	}
 	return &Reservation{
 		Namespace: f[0], Name: f[1], Entry: f[2], At: time.UnixMilli(at), Window: time.Duration(window) * time.Millisecond,
-		Caller: f[5], Proof: f[6], Optional: f[7] == "true",
+		Caller: f[5], Proof: f[6], Optional: f[7] == "true", logName: append(f, "")[8], // older releases write eight fields
 	}
 }
 
@@ -105,13 +119,13 @@ type UniqueNames struct {
 
 	reserving      singleflight.Group
 	mu             sync.Mutex
-	recent, former map[string]*Reservation // two generations of cached results, keyed by Name + Entry
+	recent, former map[string]*Reservation // two generations of cached results, keyed by Name + Entry + logName
 }
 
 // First checks whether a record is a duplicate, by trying to reserve c.Name for it. If another record already has the name, it returns that
 // record's Reservation, and otherwise nil. The record must be stored before this call.
 func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, error) {
-	key := c.Name + c.Entry
+	key := c.Name + c.Entry + c.logName
 	first, err, _ := n.reserving.Do(key, func() (_ any, err error) {
 		defer panics.AsError(&err)
 		first, known := n.recall(key)
@@ -138,7 +152,19 @@ func (n *UniqueNames) isDecided(c *Reservation) bool {
 func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // ignore cancellation, as other callers may share this lookup
 	defer cancel()
-	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
+	name, candidate := c.Name, c
+	if c.logName != "" {
+		// Only the log's name decides, so that a redelivery gets the same result. If it is free, it goes to the post that holds Name.
+		text, err := n.store.Note(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name))
+		if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
+			return nil, err
+		}
+		if whole := parseReservation(string(text)); whole != nil && c.At.Sub(whole.At).Abs() < c.Window {
+			candidate = whole
+		}
+		name = c.logName
+	}
+	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(name), []byte(candidate.String()), c.Window+nameSlack, func(text []byte) bool {
 		held := parseReservation(string(text))
 		return held != nil && c.At.Sub(held.At) < c.Window
 	})

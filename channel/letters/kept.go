@@ -113,7 +113,7 @@ func (st *Store) Kept(s *flow.Step, e *event.Event, dest string, last *egress.Re
 	n := k.log(sidelog.Name(s, sidelog.DeadLetters)).added.add(1)
 	k.mu.Unlock()
 	if n > 0 {
-		k.store.Logger.Debug("events failed for good and are kept, as there is no dead letter sink: GET /debug/dead-letters of the admin address lists them",
+		k.store.Logger.Debug("events failed for good and are kept, as no dead letter sink took them: GET /debug/dead-letters of the admin address lists them",
 			"channel", s.Channel.LogName(), "subscription", s.FullName(), "events", n,
 			"last", e.ID, "source", e.Source, "destination", egress.Display(dest), "status", last.Status, "error", last.Err)
 	}

@@ -13,6 +13,9 @@ import (
 // Reason explains in words why a delivery attempt failed, or returns "" if it succeeded. Its arguments are the HTTP status (0 if there was
 // no response), the error text, and the start of the response body.
 func Reason(status int, err, answer string) string {
+	if sink, step, found := strings.Cut(err, "; "); found && strings.HasPrefix(sink, sinkPrefix) {
+		return Reason(status, step, answer) + "; " + sink + " and may have acted: ask it before you redrive"
+	}
 	var address string
 	if strings.HasPrefix(err, "post to ") {
 		address, err, _ = strings.Cut(err, ": ") // drop the address, which the reader already knows
@@ -48,6 +51,17 @@ func Reason(status int, err, answer string) string {
 		return "no answer in time"
 	}
 	return err
+}
+
+// sinkPrefix is stored in dead letters. It comes before the step's error, because a long text is cut.
+const sinkPrefix = "its dead letter sink, which is not repeatable, "
+
+// WithFailedSink adds to a step's error that the only call of its dead letter sink has failed too. status is the sink's, or 0.
+func WithFailedSink(step error, status int) error {
+	if status == 0 {
+		return fmt.Errorf("%sgave no answer or was cut off; %w", sinkPrefix, step)
+	}
+	return fmt.Errorf("%sanswered %d; %w", sinkPrefix, status, step)
 }
 
 const hungUp = "it closed the connection without an answer"

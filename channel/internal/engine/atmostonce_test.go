@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 func TestAtMostOnce_HoldsAgainstRetriesThatWereNotSetForTheService(t *testing.T) {
@@ -57,6 +58,12 @@ func TestAtMostOnce_HoldsAgainstRetriesThatWereNotSetForTheService(t *testing.T)
 				w.Sleep(10 * time.Minute)
 				if w.WantCalls("http://bank", tt.calls); len(w.AllLetters()) != tt.letters {
 					t.Fatalf("got the dead letters %+v, want %d", w.AllLetters(), tt.letters)
+				}
+				for _, l := range w.AllLetters() {
+					why := history.Reason(l.Status, l.Reason, l.Answer)
+					if strings.HasPrefix(why, "answered 400; its dead letter sink") != (role == "a dead letter sink") {
+						t.Errorf("the dead letter says %q", why)
+					}
 				}
 				w.RedriveAll()
 				w.Sleep(time.Minute)

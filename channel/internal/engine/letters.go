@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // toDeadLetter sends the failed step's input to the dead letter sink. The record is acked only when the sink has accepted it, so
@@ -119,7 +120,7 @@ func (t *task) logDropped(s *flow.Step, err error) {
 	if errors.Is(err, backend.ErrTooLarge) {
 		level = slog.LevelError // log an error, because the user's settings did not ask for this drop
 	}
-	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and there is no dead letter sink",
+	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and no dead letter sink took it",
 		"channel", s.Channel.LogName(), "subscription", s.FullName(),
 		"event", t.at.Event.ID, "source", t.at.Event.Source,
 		"destination", egress.Display(f.Dest), "status", f.Result.Status, "error", f.Result.Err, "not kept", err)
@@ -133,6 +134,9 @@ func (out *writer) keepLetter(s *flow.Step) error {
 	defer out.hops.ends()
 	p := flow.Progress{Leg: flow.ToDeadLetter}
 	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
+	if out.at.hadOnlyCall(s, &out.at.Tried) {
+		p.Tried.Last.Err = history.WithFailedSink(f.Result.Err, out.at.Tried.Last.Status)
+	}
 	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
 	// Dropping a workflow's dead letter normally deletes the run's files. But a process that died may have stored a second copy, which
 	// needs them too, so record that possibility. Ignore errors, because a payload store outage must not block the dead letter.

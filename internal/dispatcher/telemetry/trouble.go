@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
@@ -57,7 +58,12 @@ type Lost struct {
 	// Events is the number of events. If Kept is true, they are stored and can be redriven. Otherwise they were dropped.
 	Events int
 	Kept   bool
+	// SinkFailed means that the step has an unrepeatable dead letter sink, whose only call failed.
+	SinkFailed bool
 }
+
+// FailedSink explains Lost.SinkFailed.
+const FailedSink = "the call of the dead letter sink, which is not repeatable and may have acted, failed or was cut off"
 
 // target identifies a subscription's step, reply address or dead letter sink.
 type target struct {
@@ -70,7 +76,7 @@ type failingTarget struct {
 	namespace string
 	what      string // for example "step caption of default/pics"
 	dest      string // the target's address
-	lost      Lost   // template with only Channel and Subscription set
+	lost      Lost   // template with only Channel, Subscription and SinkFailed set
 	attrs     []any
 	fault     string    // the latest failure, for example "answers 500"
 	event     string    // ID of the last event that failed
@@ -217,6 +223,9 @@ func (t *trouble) end(e *channel.End) {
 		s = t.removedStep(e)
 	}
 	if s != nil {
+		if sub := e.Subscription; sub != nil && e.Ending != channel.DeadLettered {
+			s.lost.SinkFailed = sub.DeadLetter != nil && sub.DeadLetter.Unrepeatable && e.Cause != flow.OtherKey // OtherKey skips the sink
+		}
 		s.final.all[i]++
 		s.final.unlogged[i]++
 	}

@@ -318,3 +318,18 @@ func TestTrouble_DoesNotCallAReplacedStepWell(t *testing.T) {
 		}
 	})
 }
+
+func TestAFailedSinkIsNotCalledMissing(t *testing.T) {
+	t.Parallel()
+	for _, ending := range []channel.Ending{channel.Kept, channel.Dropped} {
+		synctest.Test(t, func(t *testing.T) {
+			r := tell(t)
+			r.attempt(1, channel.ToStep, egress.Result{Status: 400, Err: egress.ErrStatus}, 0)
+			r.End(&channel.End{Ending: ending, UID: "u", Subscription: &channel.Subscription{DeadLetter: &channel.Destination{Unrepeatable: true}}})
+			time.Sleep(time.Minute)
+			if log := r.log(); strings.Contains(log, "no dead letter sink") || !strings.Contains(log, "may have acted") {
+				t.Errorf("the log has\n%s", log)
+			}
+		})
+	}
+}

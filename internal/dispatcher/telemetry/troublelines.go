@@ -178,10 +178,13 @@ func (s *failingTarget) outcome() string {
 }
 
 // outcomes holds the log texts for permanently failed events, indexed by failureIndex.
-var outcomes = [3]struct{ short, long string }{
-	{"went to the dead letter sink", "sent to the dead letter sink"},
-	{"became dead letters", "sidestep dead list shows the dead letters, which stay in the store as there is no dead letter sink"},
-	{"were dropped", "dropped, as there is no dead letter sink: name one in the step's delivery.deadLetterSink"},
+var outcomes = [3]struct{ short, long, sinkFailed string }{
+	{"went to the dead letter sink", "sent to the dead letter sink", ""},
+	{
+		"became dead letters", "sidestep dead list shows the dead letters, which stay in the store as there is no dead letter sink",
+		"kept, as " + FailedSink + ": ask the sink before you redrive what sidestep dead list shows",
+	},
+	{"were dropped", "dropped, as there is no dead letter sink: name one in the step's delivery.deadLetterSink", "dropped, as " + FailedSink},
 }
 
 func (d *finalFailures) pending() bool { return d.unlogged != [3]int{} }
@@ -192,8 +195,12 @@ func (t *trouble) logFinal(s *failingTarget, now time.Time) {
 		return
 	}
 	for i, n := range s.final.unlogged {
+		outcome := outcomes[i].long
+		if s.lost.SinkFailed {
+			outcome = cmp.Or(outcomes[i].sinkFailed, outcome)
+		}
 		if n > 0 && t.allowLine() {
-			t.logger.Warn(fmt.Sprintf("%s failed for good, as %s %s: %s", events(n), s.what, s.final.fault, outcomes[i].long),
+			t.logger.Warn(fmt.Sprintf("%s failed for good, as %s %s: %s", events(n), s.what, s.final.fault, outcome),
 				append(slices.Clip(s.attrs), "last", s.final.event)...)
 		}
 	}

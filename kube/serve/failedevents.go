@@ -37,10 +37,14 @@ func (t *failureRecorder) lost(l telemetry.Lost) {
 		return // the channel has been deleted
 	}
 	namespace, _, _ := strings.Cut(l.Channel, "/")
-	reason, rest := "EventsDropped", "dropped, as there is no dead letter sink: name one in delivery.deadLetterSink"
+	why, advice := "there is no dead letter sink", ": name one in delivery.deadLetterSink"
+	if l.SinkFailed {
+		why, advice = telemetry.FailedSink, ""
+	}
+	reason, rest := "EventsDropped", "dropped, as "+why+advice
 	if l.Kept {
 		reason = "DeadLettersKept"
-		rest = fmt.Sprintf("kept, as there is no dead letter sink: kubectl sidestep dead list -n %s", namespace)
+		rest = fmt.Sprintf("kept, as %s: kubectl sidestep dead list -n %s", why, namespace)
 	}
 	events := "events"
 	if l.Events == 1 {

@@ -27,7 +27,7 @@ const (
 // both are equal, so a step may set another key.
 const BinaryKeyAttribute = "binarykey"
 
-// Endpoint is what sources and sinks have in common. Exactly one of BootstrapServers and URL is set.
+// Endpoint names the servers and login of a source or sink. Exactly one of BootstrapServers and URL is set.
 type Endpoint struct {
 	// Namespace and Name identify the SidestepSource or SidestepSink.
 	Namespace, Name  string
@@ -58,7 +58,7 @@ func (e *Endpoint) Servers() (all []string) {
 type Source struct {
 	Endpoint
 	Topics []string `json:",omitempty"`
-	// Stream and Subjects are those of spec.nats. Without Subjects, the whole stream is read.
+	// Stream and Subjects come from spec.nats. Without Subjects, the whole stream is read.
 	Stream   string   `json:",omitempty"`
 	Subjects []string `json:",omitempty"`
 	// ConsumerGroup may be "": see Group.

@@ -95,7 +95,7 @@ func (r *reading) publish(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return err
 }
 
-// storeInvalid stores the whole record if it fits, and otherwise what is needed to find it in its topic.
+// storeInvalid stores the whole record if it fits, and otherwise its id and its position in the topic.
 func (r *reading) storeInvalid(ctx context.Context, own *flow.Channel, e *event.Event, why error) error {
 	cut := func(text string) string { return fmt.Sprintf("%.256s", strings.ToValidUTF8(text, "?")) }
 	reason := event.Attribute{Name: errorAttribute, Value: cut(why.Error())}

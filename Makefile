@@ -228,7 +228,7 @@ bench-payload: ## compare how payloads up to 512 MiB travel (about 30 minutes); 
 bench-failover: ## kill one of three processes that share 20,000 logs on a broker (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./failover -write $(CURDIR)/hack/bench/RESULTS.md
 
-bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the example of docs/capacity.md
+bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 minutes; needs java and mvn); writes hack/bench/RESULTS.md, and the example of docs/administration/capacity.md
 	$(GO) -C hack/bench run ./capacity -write $(CURDIR)/hack/bench/RESULTS.md
 	$(GO) generate ./internal/admin/capacity
 
@@ -250,7 +250,7 @@ bench: ## the microbenchmarks, with allocations
 generate: ## make generated files anew
 	$(GO) generate ./...
 
-release: ## make all that people install from, in dist/: VERSION=v0.1.0 (about 10 minutes; one platform alone: docs/installing.md)
+release: ## make all that people install from, in dist/: VERSION=v0.1.0 (about 10 minutes; one platform alone: docs/start/installing.md)
 	@test -n "$(VERSION)" || { echo "say which version it is: make release VERSION=v0.1.0"; exit 2; }
 	$(GO) -C hack/dist run . -version $(VERSION) $(RELEASEFLAGS)
 

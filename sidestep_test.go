@@ -112,7 +112,7 @@ func goTool(t *testing.T, args ...string) string {
 
 func TestTheDocumentedProgramAndTheLeanDispatcherHaveNoLargeClient(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("docs/library.md")
+	page, err := os.ReadFile("docs/start/standalone.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // This test changes a Sequence or Parallel at random while events are in it: in slow calls, waiting for a failing or paused step,
-// delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows.md. An event must pass each step that
+// delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows/sequences.md. An event must pass each step that
 // stayed in the flow exactly once, with one idempotency key. It must pass the steps in an order that the flow had during its run.
 func TestEdits_EventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	n := uint64(200)

@@ -37,7 +37,7 @@ const (
 // duplicates, loses confirmations, or is full or down. Processes are killed and restarted while more events wait than the window
 // holds, for seconds or hours. Some channels retain delivered events.
 //
-// It checks these guarantees, quoted from docs/guarantees.md:
+// It checks these guarantees, quoted from docs/flows/guarantees.md:
 //
 //   - With any faults, each accepted event ends at its last step, at a dead letter sink, or as a stored dead letter ("Settled
 //     means safe", "kill -9 loses nothing"). Each step receives the previous step's answer ("The short circuit changes nothing

@@ -81,7 +81,7 @@ func TestAnOlderSidecarRunsNoChainThatCarriesAttributes(t *testing.T) {
 	wantStory(t, w, "step a plain stored 200; step b plain short-circuited 200: completed")
 }
 
-// A step must get the same request whether a sidecar or the dispatcher calls it (docs/guarantees.md).
+// A step must get the same request whether a sidecar or the dispatcher calls it (docs/flows/guarantees.md).
 func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 	t.Parallel()
 	edits := map[string]func(w *fixture){

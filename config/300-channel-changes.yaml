@@ -28,7 +28,7 @@ spec:
       " no event would arrive, because the old channels keep the address. To move the flow, run \"sidestep -n " + request.namespace +
       " adopt " + (request.resource.resource == "sequences" ? "sequence/" : "parallel/") + request.name +
       (variables.is == "SidestepChannel" ? "" : " --to " + variables.is) +
-      " | kubectl apply -f -\" (docs/moving.md). To undo an earlier change, annotate the flow with sidestep.dev/allow-channel-change=true"
+      " | kubectl apply -f -\" (docs/start/moving.md). To undo an earlier change, annotate the flow with sidestep.dev/allow-channel-change=true"
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

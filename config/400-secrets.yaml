@@ -1,5 +1,5 @@
 # Filled by the controller when it first starts: what is the same for everybody who
-# installs a file is no secret. It renews them, too: docs/security.md says how, and what to
+# installs a file is no secret. It renews them, too: docs/administration/security.md says how, and what to
 # do about one that has leaked.
 apiVersion: v1
 kind: Secret

@@ -1,5 +1,5 @@
 # The store that comes with Sidestep, for backend embedded. One replica or three
-# (docs/store.md); with three, --peers names all of them, and
+# (docs/administration/storage.md); with three, --peers names all of them, and
 # --store-replicas of controller and dispatchers is 3: STORE=3 hack/release.
 apiVersion: v1
 kind: Service

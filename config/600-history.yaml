@@ -1,4 +1,4 @@
-# The history of runs, in SQLite: see docs/history-database.md. It says no number of replicas: the controller scales it to 0
+# The history of runs, in SQLite: see docs/administration/storage.md. It says no number of replicas: the controller scales it to 0
 # while it has no volume, or config-sidestep names a PostgreSQL. Flows never wait for it.
 apiVersion: v1
 kind: ServiceAccount                    # without a role

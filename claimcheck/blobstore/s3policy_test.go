@@ -37,7 +37,7 @@ type statement struct {
 // documentedRights returns the policy from the manual's permissions page, for the user guest.
 func documentedRights(t *testing.T) rights {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "permissions.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "docs", "administration", "backends.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

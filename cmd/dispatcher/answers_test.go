@@ -99,10 +99,10 @@ func TestAChainInAPodCarriesItsContextAndAnswers(t *testing.T) {
 	}
 }
 
-// The example in docs/answers.md runs unchanged, except for the ports.
+// The example in docs/flows/answers.md runs unchanged, except for the ports.
 func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	t.Parallel()
-	const here = "docs/answers.md"
+	const here = "docs/flows/answers.md"
 	python, err := exec.LookPath("python3")
 	if err != nil {
 		t.Skip(err)

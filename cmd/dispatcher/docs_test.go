@@ -60,7 +60,7 @@ func block(t *testing.T, path, language, text string) string {
 
 func TestDocumentedFilesCanBeUsed(t *testing.T) {
 	t.Parallel()
-	for _, path := range []string{"README.md", "docs/flows.md", "docs/standalone.md", "docs/brokers.md", "docs/configuration.md"} {
+	for _, path := range []string{"README.md", "docs/flows/sequences.md", "docs/start/standalone.md", "docs/flows/brokers.md", "docs/reference/settings.md"} {
 		if _, err := manifest.Load([]string{saved(t, path)}); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -89,15 +89,15 @@ func TestDocumentedSettingsAreTheDefaults(t *testing.T) {
 		}
 		return string(text), set.Config
 	}
-	shown, said := table(flow, saved(t, "docs/configuration.md"))
+	shown, said := table(flow, saved(t, "docs/reference/settings.md"))
 	plain, defaults := table(flow)
 	if shown != plain {
-		t.Errorf("with docs/configuration.md the flow is\n%s\nwithout it\n%s", shown, plain)
+		t.Errorf("with docs/reference/settings.md the flow is\n%s\nwithout it\n%s", shown, plain)
 	}
 	if said.Backend != defaults.Backend || said.Dispatch.DrainOnDelete != defaults.Dispatch.DrainOnDelete ||
 		said.Dispatch.Routing != defaults.Dispatch.Routing || said.ClaimCheck.TTL != defaults.ClaimCheck.TTL ||
 		said.ClaimCheck.LinkTTL != defaults.ClaimCheck.LinkTTL {
-		t.Errorf("docs/configuration.md shows\n%+v\nthe defaults are\n%+v", said, defaults)
+		t.Errorf("docs/reference/settings.md shows\n%+v\nthe defaults are\n%+v", said, defaults)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// joinBench is a dispatcher with the joins of docs/joins.md and a Sequence of two steps, which share an endpoint.
+// joinBench is a dispatcher with the joins of docs/flows/joins.md and a Sequence of two steps, which share an endpoint.
 type joinBench struct {
 	*installation
 	broker   string

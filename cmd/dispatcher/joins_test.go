@@ -84,9 +84,9 @@ func postPart(t testing.TB, url, id, eventType string, data []byte, more ...stri
 	return nil
 }
 
-// documentedJoins returns the Parallel and the Trigger from docs/joins.md, with their steps pointed at the given endpoint.
+// documentedJoins returns the Parallel and the Trigger from docs/flows/joins.md, with their steps pointed at the given endpoint.
 func documentedJoins(t testing.TB, steps *endpoint) string {
-	return strings.ReplaceAll(strings.Join(blocks(t, "docs/joins.md", "yaml"), "---\n"), "127.0.0.1:9201", steps.address)
+	return strings.ReplaceAll(strings.Join(blocks(t, "docs/flows/joins.md", "yaml"), "---\n"), "127.0.0.1:9201", steps.address)
 }
 
 func answerWith(w http.ResponseWriter, id, name string, data []byte) {
@@ -126,7 +126,7 @@ func TestTheDocumentedJoinsDoWhatThePageSays(t *testing.T) {
 	answer := postPart(t, i.parallel(), "1", "request", nil, "Prefer", "wait=60")
 	await.For(t, "the offer", func() bool { return offers.keys() == 1 })
 	var got, want any
-	shown := strings.ReplaceAll(blocks(t, "docs/joins.md", "json")[0], ":9201", ":"+portOf(t, steps))
+	shown := strings.ReplaceAll(blocks(t, "docs/flows/joins.md", "json")[0], ":9201", ":"+portOf(t, steps))
 	if json.Unmarshal(offers.only(t, "1"), &got) != nil || json.Unmarshal([]byte(shown), &want) != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("the reply got %s, the page shows %s", offers.only(t, "1"), shown)
 	}

@@ -18,7 +18,7 @@ func TestDocumentedReminderComesWhenItIsTime(t *testing.T) {
 	}))
 	i := install(t, sequenceYAML("Always", "", step), "")
 	url := i.start(t)
-	command := strings.Replace(block(t, "docs/flows.md", "sh", "deliverafter"), "http://127.0.0.1:8080/default/ordered-kn-sequence-0", url, 1)
+	command := strings.Replace(block(t, "docs/flows/sequences.md", "sh", "deliverafter"), "http://127.0.0.1:8080/default/ordered-kn-sequence-0", url, 1)
 	began := time.Now()
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", command).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "202 Accepted") {

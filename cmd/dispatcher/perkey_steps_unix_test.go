@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// orderPromise is how much docs/guarantees.md promises after a disturbance. Each promise includes the weaker promises.
+// orderPromise is how much docs/flows/guarantees.md promises after a disturbance. Each promise includes the weaker promises.
 type orderPromise int
 
 const (

@@ -13,10 +13,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// The example steps in docs/steps.md run unchanged, each in its flow.
+// The example steps in docs/steps/writing.md run unchanged, each in its flow.
 func TestDocumentedStepsAnswer(t *testing.T) {
 	t.Parallel()
-	const here = "docs/steps.md"
+	const here = "docs/steps/writing.md"
 	for _, tt := range []struct{ language, file, program string }{
 		{"python", "hello.py", "python3"},
 		{"js", "hello.js", "node"},

@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Limits on resident memory, in MiB. Keep boundsMargin and the check command's limit in sync with docs/workflows.md.
+// Limits on resident memory, in MiB. Keep boundsMargin and the check command's limit in sync with docs/workflows/writing.md.
 const (
 	podLimit      = 1024
 	defaultBudget = 256

@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The Knative Service that docs/pods.md links to must start a sidecar for the steps in its annotation, and have the metadata that
+// The Knative Service that docs/speed/pods.md links to must start a sidecar for the steps in its annotation, and have the metadata that
 // dispatchers expect.
 func TestDocumentedKnativeServiceHasASidecar(t *testing.T) {
 	t.Parallel()

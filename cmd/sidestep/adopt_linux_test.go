@@ -22,7 +22,7 @@ spec:
   channelTemplate: {apiVersion: messaging.knative.dev/v1, kind: InMemoryChannel}
   steps: [uri: "http://127.0.0.1:9101", uri: "http://127.0.0.1:9102"]
 `, "\n", "\r\n"))
-	r.follow("docs/moving.md#From files, for Git")
+	r.follow("docs/start/moving.md#From files, for Git")
 	r.run("cat moved.yaml", "kind: SidestepChannel\nretry: 60\n"+`since: "2026-01-02"`)
 	r.run("sidestep check -f moved.yaml", "")
 	r.run("sidestep adopt orders -f moved.yaml | cmp - moved.yaml", "")

@@ -49,7 +49,7 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 		w.post(fmt.Sprint("before-", i))
 	}
 	w.until("photos: resize, caption and frame in one pod", "advise photos")
-	page := openPage(t, "../../docs/pods.md")
+	page := openPage(t, "../../docs/speed/pods.md")
 	w.prints(strings.TrimPrefix(strings.TrimSpace(page.block("sh")), "sidestep "), page.block(""))
 
 	patch, err := exec.Command(w.sidestep, "advise", "photos", "--patch", "--address", w.admin).Output()

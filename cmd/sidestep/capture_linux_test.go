@@ -19,7 +19,7 @@ func TestDocumentedFailureIsRunAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
 	}
-	page, err := os.ReadFile("../../docs/failed-events.md")
+	page, err := os.ReadFile("../../docs/repair/failed-events.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// This test follows docs/joins.md. To keep joins waiting, it pauses one branch and never sends order.packed.
+// This test follows docs/flows/joins.md. To keep joins waiting, it pauses one branch and never sends order.packed.
 func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -19,7 +19,7 @@ func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 		}
 	}))
 	t.Cleanup(steps.Close)
-	page := openPage(t, "../../docs/joins.md")
+	page := openPage(t, "../../docs/flows/joins.md")
 	flows := page.block("yaml") + "---\n" + page.block("yaml") +
 		"---\n{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: s}, spec: {steps: [{uri: 'http://127.0.0.1:9201'}]}}\n"
 	w.run(strings.ReplaceAll(flows, "http://127.0.0.1:9201", steps.URL))

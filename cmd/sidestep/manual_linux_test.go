@@ -20,32 +20,29 @@ import (
 
 // followed lists the pages whose examples this test runs. Each page comes after the pages that it builds on.
 var followed = [][]string{
-	{"README.md", "docs/api.md"},
-	{"README.md", "docs/steps.md"},
-	{"README.md", "docs/flows.md"},
-	{"README.md", "docs/workflows.md", "docs/workflow-calls.md", "docs/workflow-waits.md"},
-	{"README.md", "docs/schedules.md", "docs/webhooks.md"},
-	{"docs/tutorial.md", "docs/tutorial-order.md", "docs/tutorial-history.md", "docs/tutorial-cluster.md", "docs/testing.md", "docs/environments.md"},
-	{"docs/once.md"},
-	{"docs/workflow-files.md"},
-	{"docs/history.md"},
-	{"README.md", "docs/pods.md#Outside a cluster"},
-	{"docs/standalone.md", "docs/brokers.md", "docs/configuration.md", "docs/capacity.md"},
+	{"README.md", "docs/reference/http.md"},
+	{"README.md", "docs/steps/writing.md"},
+	{"README.md", "docs/flows/sequences.md"},
+	{"README.md", "docs/workflows/writing.md", "docs/workflows/calls.md", "docs/workflows/waits.md"},
+	{"README.md", "docs/flows/schedules-and-webhooks.md"},
+	{"docs/start/first-workflow.md", "docs/workflows/testing.md"},
+	{"docs/steps/once.md"},
+	{"docs/repair/history.md"},
+	{"README.md", "docs/speed/pods.md#Outside a cluster"},
+	{"docs/start/standalone.md", "docs/flows/brokers.md", "docs/reference/settings.md", "docs/administration/capacity.md"},
 }
 
 // checkedElsewhere maps pages to the other tests that cover them. These pages' examples need misbehaving steps or extra servers.
 var checkedElsewhere = map[string]string{
-	"docs/pods.md":          "TestAdviceCanBeFollowed, and the tests of cmd/sidecar and kube/inject",
-	"docs/failed-events.md": "TestDocumentedFailureIsRunAgain",
-	"docs/joins.md":         "TestWaitsOfJoinsAreShownAndEnded, and the tests of cmd/dispatcher",
-	"docs/replay.md":        "TestDocumentedReplaySendsWhatWasDelivered",
-	"docs/shadow.md":        "TestDocumentedShadowIsCompared",
-	"docs/installing.md":    "the tests of hack/dist, which build a release and render its chart",
-	"docs/answers.md":       "TestDocumentedWebServiceAsksAFlow",
-	"docs/streams.md":       "TestDocumentedSourceFeedsASink in internal/standalone",
+	"docs/speed/pods.md":           "TestAdviceCanBeFollowed, and the tests of cmd/sidecar and kube/inject",
+	"docs/repair/failed-events.md": "TestDocumentedFailureIsRunAgain, TestDocumentedReplaySendsWhatWasDelivered and TestDocumentedShadowIsCompared",
+	"docs/flows/joins.md":          "TestWaitsOfJoinsAreShownAndEnded, and the tests of cmd/dispatcher",
+	"docs/start/installing.md":     "the tests of hack/dist, which build a release and render its chart",
+	"docs/flows/answers.md":        "TestDocumentedWebServiceAsksAFlow",
+	"docs/flows/streams.md":        "TestDocumentedSourceFeedsASink in internal/standalone",
 
-	"docs/moving.md":           "TestDocumentedMoveOfFilesCanBeLoaded, and TestAdoptMoves... in kube/e2etest",
-	"docs/tutorial-channel.md": "TestTheChannelTutorialCanBeFollowed in kube/e2etest",
+	"docs/start/moving.md":         "TestDocumentedMoveOfFilesCanBeLoaded, and TestAdoptMoves... in kube/e2etest",
+	"docs/start/first-sequence.md": "TestTheChannelTutorialCanBeFollowed in kube/e2etest",
 }
 
 var (
@@ -95,7 +92,7 @@ func checkYAML(t *testing.T, page, block string) {
 
 // Every example must be covered by a test. Commands and YAML for a cluster only get a syntax check.
 func TestEveryExampleIsInATest(t *testing.T) {
-	paths, err := filepath.Glob("../../docs/*.md")
+	paths, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(paths) == 0 {
 		t.Fatal(paths, err)
 	}

@@ -63,7 +63,8 @@ func TestDocumentedReplaySendsWhatWasDelivered(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
 	}
-	page := openPage(t, "../../docs/replay.md")
+	page := openPage(t, "../../docs/repair/failed-events.md")
+	page.section("Replay")
 	programs, err := build()
 	if err != nil {
 		t.Fatal(err)

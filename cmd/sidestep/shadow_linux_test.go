@@ -35,7 +35,8 @@ func TestDocumentedShadowIsCompared(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
 	}
-	page := openPage(t, "../../docs/shadow.md")
+	page := openPage(t, "../../docs/repair/failed-events.md")
+	page.section("Shadows: try a new version of a step")
 	programs, err := build()
 	if err != nil {
 		t.Fatal(err)

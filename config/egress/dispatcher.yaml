@@ -1,4 +1,4 @@
-# Where dispatchers may connect to, as whoever writes a flow chooses its steps: see docs/security.md. It
+# Where dispatchers may connect to, as whoever writes a flow chooses its steps: see docs/administration/security.md. It
 # needs a network that applies NetworkPolicies. Look through it, and then:
 #
 #     kubectl apply -f config/egress/dispatcher.yaml

@@ -12,13 +12,13 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// This test runs the example from docs/late-answers.md, changing only the port.
+// This test runs the example from docs/steps/late-answers.md, changing only the port.
 func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
 		t.Skip(err)
 	}
-	text, err := os.ReadFile("../../docs/late-answers.md")
+	text, err := os.ReadFile("../../docs/steps/late-answers.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Command browser takes screenshots of the admin web page in a real browser, and writes them to docs/. Its tests operate the page
+// Command browser takes screenshots of the admin web page in a real browser, and writes them to docs/pictures. Its tests operate the page
 // as a user would.
 //
 //	stage: dispatcher standalone, flows, steps that answer or fail, events

@@ -15,7 +15,7 @@ import (
 )
 
 func main() {
-	folder := flag.String("o", "../../docs", "`FOLDER` for the pictures")
+	folder := flag.String("o", "../../docs/pictures", "`FOLDER` for the pictures")
 	history := flag.Duration("history", 0, "take the pictures of history instead, after runs for this `TIME`")
 	flag.Parse()
 	ctx, cancel := context.WithTimeout(context.Background(), *history+5*time.Minute)

@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capacity"
 )
 
-// example is the sample load at the start of docs/capacity.md.
+// example is the sample load at the start of docs/administration/capacity.md.
 var example = capacity.Load{
 	Events: 5000, Size: 4 << 10, Steps: 5, Channels: 2000, Mode: capacity.Always, Broker: capacity.NATS, Cores: 2, Zones: 1, Copies: 1,
 	Disk: capacity.DefaultDisk,

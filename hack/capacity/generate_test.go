@@ -33,7 +33,7 @@ func TestPagesAndModelAgree(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(next, page) {
-		t.Errorf("the example of docs/capacity.md is not the model's: %s", what)
+		t.Errorf("the example of docs/administration/capacity.md is not the model's: %s", what)
 	}
 }
 

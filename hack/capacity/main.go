@@ -1,5 +1,5 @@
 // Command capacity generates measured.go from the figures in hack/bench/RESULTS.md, and then updates the example in
-// docs/capacity.md. It must run in internal/admin/capacity.
+// docs/administration/capacity.md. It must run in internal/admin/capacity.
 package main
 
 import (
@@ -20,7 +20,7 @@ func main() {
 
 const (
 	resultsPage  = "../../../hack/bench/RESULTS.md"
-	capacityPage = "../../../docs/capacity.md"
+	capacityPage = "../../../docs/administration/capacity.md"
 	measuredFile = "measured.go"
 	exampleArg   = "example"
 )

@@ -1,4 +1,4 @@
-# A workflow in the Open Workflow Specification: see docs/workflows.md. The demo puts its shop's address in.
+# A workflow in the Open Workflow Specification: see docs/workflows/writing.md. The demo puts its shop's address in.
 document: {dsl: '1.0.3', namespace: default, name: order, version: '1.0.0', metadata: {sidestep.dev/retry: {retry: 5}}}
 do:
   - charge:

@@ -235,7 +235,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 // The chart's schema must list exactly the settings that exist.
 func TestTheSchemaKnowsAllSettings(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/configuration.md")
+	page, err := os.ReadFile("../../docs/reference/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}

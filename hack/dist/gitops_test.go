@@ -11,7 +11,7 @@ import (
 
 // The test runs the script as Argo CD does: in the same Lua interpreter, without most standard libraries.
 func TestTheHealthCheckForArgoCDFollowsReady(t *testing.T) {
-	page, err := os.ReadFile("../../docs/gitops.md")
+	page, err := os.ReadFile("../../docs/start/installing.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,8 +52,8 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 	}
 	sh("kubectl create namespace knative-eventing")
 	for name, install := range map[string][]string{
-		"the chart":     {documented("installing.md", "helm install .*knative-eventing$")},
-		"from the file": {documented("installing.md", "kubectl apply -f dist/"), documented("installing.md", "helm install .*--take-ownership")},
+		"the chart":     {documented("start/installing.md", "helm install .*knative-eventing$")},
+		"from the file": {documented("start/installing.md", "kubectl apply -f dist/"), documented("start/installing.md", "helm install .*--take-ownership")},
 	} {
 		t.Log("install", name)
 		sh(install[0])
@@ -63,9 +63,9 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		sh(kubectl + "scale deployment sidestep-dispatcher --replicas=5")
 		sh(strings.Join(install[1:], "\n"))
 
-		sh(documented("capacity.md", "helm upgrade "))
+		sh(documented("administration/capacity.md", "helm upgrade "))
 		want("configmap/config-sidestep", ".data.dispatchers", "{min: 3, max: 20}")
-		upgrade := documented("upgrading.md", "helm upgrade ")
+		upgrade := documented("administration/upgrading.md", "helm upgrade ")
 		sh(upgrade + " --set images.tag=newer")
 		want("deployment/sidestep-dispatcher", ".spec.template.spec.containers[0].image", ":newer")
 		want("configmap/config-sidestep", ".data.dispatchers", "{min: 3, max: 20}")
@@ -83,15 +83,15 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 				t.Errorf("%s says %s, want %s", line, got, why)
 			}
 		}
-		larger := documented("store.md", "helm .*store.size")
+		larger := documented("administration/storage.md", "helm .*store.size")
 		refused(upgrade+" --set store.replicas=3", "--replicas=0")
-		sh(documented("store.md", "kubectl .*--replicas=0"))
-		sh(documented("store.md", "helm .*store.replicas=3"))
+		sh(documented("administration/storage.md", "kubectl .*--replicas=0"))
+		sh(documented("administration/storage.md", "helm .*store.replicas=3"))
 		sh(upgrade + " --set store.replicas=3,store.size=10240Mi") // the API server normalizes this size to 10Gi
 		refused(upgrade+" --set store.replicas=1", "has 3 members")
 		refused(upgrade+" --set history.storageClass=fast", "history.storageClass is")
 		refused(larger, "--cascade=orphan")
-		sh(documented("store.md", "kubectl .*--cascade=orphan"))
+		sh(documented("administration/storage.md", "kubectl .*--cascade=orphan"))
 		sh(larger)
 		want("statefulset/sidestep-store", ".spec.volumeClaimTemplates[0].spec.resources.requests.storage", "50Gi")
 		sh("helm uninstall sidestep --namespace knative-eventing --wait")

@@ -12,7 +12,7 @@ import (
 
 const path = "github.com/sidestep-dev/sidestep"
 
-// fetched returns environment variables that make git fetch this module from the local checkout (see docs/installing.md).
+// fetched returns environment variables that make git fetch this module from the local checkout (see docs/start/installing.md).
 func fetched(t *testing.T) (env []string, commit string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")

@@ -17,7 +17,7 @@ import (
 
 // documentedBilling returns the manual's example, with the manual's lines for JetStream.
 func documentedBilling(s *site, server string) string {
-	page, err := os.ReadFile("../../docs/streams.md")
+	page, err := os.ReadFile("../../docs/flows/streams.md")
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -46,5 +46,5 @@
 //	regexps, requests       regular expressions; HTTP requests
 //	jq, validation, openapi jq, JSON Schema and OpenAPI
 //
-// docs/workflows.md has the rules that we follow where the specification is unclear.
+// docs/workflows/writing.md has the rules that we follow where the specification is unclear.
 package workflow

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// mover follows docs/moving.md, while a PingSource and a client that keeps its connections send to the flow.
+// mover follows docs/start/moving.md, while a PingSource and a client that keeps its connections send to the flow.
 type mover struct {
 	*flow
 	shell
@@ -90,7 +90,7 @@ func (m *mover) leave(kind, old, moved string) {
 	m.pinged()
 	adopt := "sidestep adopt " + kind + "/" + old
 	notes := m.prints(adopt, `(?s)pingsource/tick: spec.sink.ref.*kubectl -n \S+ delete`)
-	m.sh(strings.ReplaceAll(m.documented("moving.md", "patch pingsource"), "orders-sidestep", moved))
+	m.sh(strings.ReplaceAll(m.documented("start/moving.md", "patch pingsource"), "orders-sidestep", moved))
 	m.pointClient(kind + "/" + moved)
 	m.prints(adopt, "No object was found")
 	m.say(m.sh(regexp.MustCompile(`kubectl -n \S+ delete .*`).FindString(notes)))
@@ -159,9 +159,9 @@ spec:
 	m.prints(`kubectl patch sequence orders --type merge -p '{"spec": {"channelTemplate":
 		{"apiVersion": "messaging.sidestep.dev/v1alpha1", "kind": "SidestepChannel"}}}'`, "adopt sequence/orders")
 	m.forward(m.documented("../README.md", "sidestep adopt"), "orders")
-	m.forward(m.documented("moving.md", "sidestep adopt orders |"), "orders")
+	m.forward(m.documented("start/moving.md", "sidestep adopt orders |"), "orders")
 	m.leave("sequence", "orders", "orders-sidestep")
-	m.forward(m.documented("moving.md", "--to InMemoryChannel"), "orders-sidestep")
+	m.forward(m.documented("start/moving.md", "--to InMemoryChannel"), "orders-sidestep")
 	m.leave("sequence", "orders-sidestep", "orders-back")
 	m.check(1, "a", "b")
 }
@@ -177,7 +177,7 @@ spec:
   branches: [subscriber: {ref: {apiVersion: v1, kind: Service, name: a}}, subscriber: {ref: {apiVersion: v1, kind: Service, name: b}}]
   reply: {ref: {apiVersion: v1, kind: Service, name: end}}`)
 	m.load("flows.knative.dev/v1", "Parallel", "prints")
-	m.say(m.sh(m.documented("moving.md", "adopt parallel/prints")))
+	m.say(m.sh(m.documented("start/moving.md", "adopt parallel/prints")))
 	m.leave("parallel", "prints", "prints-sidestep")
 	m.check(2, "a", "b")
 }
@@ -192,7 +192,7 @@ spec: {broker: shop, filters: [not: {exact: {type: answered}}], subscriber: {ref
 	m.sh("kubectl wait --for=condition=Ready --timeout=3m triggers --all")
 	m.admit("answers", shopRef, "ref: {apiVersion: eventing.knative.dev/v1, kind: Trigger, name: a}")
 	m.load("eventing.knative.dev/v1", "Broker", "shop")
-	m.say(m.sh(m.documented("moving.md", "adopt broker/shop")))
+	m.say(m.sh(m.documented("start/moving.md", "adopt broker/shop")))
 	m.leave("broker", "shop", "shop-sidestep")
 	m.sh(`sidestep adopt shop-sidestep --to MTChannelBasedBroker --name shop-back | kubectl apply -f -
 		kubectl wait --for=condition=Ready --timeout=3m brokers,triggers --all`)

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// findMesh detects whether Sidestep runs in Istio (see docs/mesh.md). If so, the test's pods join the mesh too.
+// findMesh detects whether Sidestep runs in Istio (see docs/administration/security.md). If so, the test's pods join the mesh too.
 func (s *scene) findMesh() {
 	d, err := s.kube.AppsV1().Deployments(system).Get(s.ctx, "sidestep-dispatcher", metav1.GetOptions{})
 	s.meshed = err == nil && d.Spec.Template.Labels["sidecar.istio.io/inject"] == "true"

@@ -66,10 +66,10 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	c.decide(orders / 2)
 	c.reaches(0, orders/20)
 
-	c.sh(c.documented("backup.md", "--replicas=0"))
+	c.sh(c.documented("administration/backup.md", "--replicas=0"))
 	c.dispatchers.Store("")
 	c.sh(copyVolumes)
-	c.sh(c.documented("backup.md", "> sidestep-state.yaml"))
+	c.sh(c.documented("administration/backup.md", "> sidestep-state.yaml"))
 	c.isStillStopped()
 	c.say("backed up, when", c.shop.Report().Ended, "orders had ended")
 	c.sh("$RENEW")
@@ -78,14 +78,14 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	c.say("the new cluster is up")
 
 	c.sh(restoreVolumes)
-	c.sh(c.documented("backup.md", "create -f sidestep-state"))
+	c.sh(c.documented("administration/backup.md", "create -f sidestep-state"))
 	c.sh(installFile)
 	s = c.applyShop()
 	others.apply(s)
 	c.say("restored")
-	c.prints(c.documented("backup.md", "/unowned"), "^$")
+	c.prints(c.documented("administration/backup.md", "/unowned"), "^$")
 	// Run the manual's command for dropping ownerless events. It must drop nothing, since the restored flow owns its events.
-	c.sh(c.documented("backup.md", "drop-unowned"))
+	c.sh(c.documented("administration/backup.md", "drop-unowned"))
 	c.prints(inSystem+`get configmap sidestep-state -o 'jsonpath={.metadata.annotations.sidestep\.dev/drop-unowned}'`, "^$")
 
 	close(c.decisions)
@@ -94,7 +94,7 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	if res.Header.Get("Sidestep-Repeat") == "" {
 		t.Errorf("an order from before the backup has lost its name: %s %s", res.Status, text)
 	}
-	c.prints(c.documented("backup.md", "/unowned"), "^$")
+	c.prints(c.documented("administration/backup.md", "/unowned"), "^$")
 	o = s.operator()
 	others.end(o)
 	o.findsEachEndedOnce("order", orders)
@@ -105,7 +105,7 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 func (c *site) stopsForVeleroAndStartsAgain() {
 	c.t.Helper()
 	const sleeper = "image: busybox:1.37\n    command: [sleep, infinity]"
-	c.sh(c.documented("backup.md", "--replicas=0"))
+	c.sh(c.documented("administration/backup.md", "--replicas=0"))
 	c.sh(strings.Replace(c.documented("design/operations.md", sleeper), sleeper, "image: registry.local/pause:dev", 1))
 	mounted := c.sh(inSystem + "get pods -l app.kubernetes.io/name=sidestep-backup -o 'jsonpath={.items[*].spec.volumes[*].persistentVolumeClaim.claimName}'")
 	if claims := c.sh(inSystem + "get pvc -o 'jsonpath={.items[*].metadata.name}'"); mounted != claims {
@@ -114,7 +114,7 @@ func (c *site) stopsForVeleroAndStartsAgain() {
 	c.sh(c.documented("design/operations.md", "delete pod -l app.kubernetes.io/name=sidestep-backup"))
 	c.isStillStopped()
 	const storePods = "sidestep-store --replicas="
-	c.sh(strings.Replace(c.documented("backup.md", storePods+"1"), storePods+"1", storePods+envOr("STORE", "1"), 1))
+	c.sh(strings.Replace(c.documented("administration/backup.md", storePods+"1"), storePods+"1", storePods+envOr("STORE", "1"), 1))
 	c.sh(awaitRollout)
 	c.say("the store and history run again")
 }

@@ -36,12 +36,12 @@ echo $pv >emptied`
 	fillerBytes = 128 << 10
 )
 
-// The test follows docs/store.md using Helm, while orders are being processed.
+// The test follows docs/administration/storage.md using Helm, while orders are being processed.
 func TestTheStoreFillsAndGrowsUnderLoad(t *testing.T) {
 	c := newSite(t)
 	c.sh(packChart)
 	c.sh(smallVolumes)
-	c.sh(c.documented("installing.md", "helm install") + " --set store.storageClass=small\n" + awaitRollout)
+	c.sh(c.documented("start/installing.md", "helm install") + " --set store.storageClass=small\n" + awaitRollout)
 	s, hoarder := c.applyShop(), c.namespace("hoarder")
 	s.operator().must("pause plain")
 	hoarder.operator().must("pause plain")
@@ -69,20 +69,20 @@ kubectl get --raw /api/v1/namespaces/knative-eventing/pods/$pod:9090/proxy/metri
 	c.reaches(0, orders/40) // wait for only half: a third cannot end, as the full store refuses their cancellation events
 
 	c.decide(orders / 2)
-	larger, three := c.documented("store.md", "store.size="), c.documented("store.md", "store.replicas=3")
+	larger, three := c.documented("administration/storage.md", "store.size="), c.documented("administration/storage.md", "store.replicas=3")
 	c.prints(larger, "first enlarge its claims")
-	c.sh(c.documented("store.md", "--cascade=orphan"))
+	c.sh(c.documented("administration/storage.md", "--cascade=orphan"))
 	c.sh(expandVolumes)
 	c.sh(larger)
-	c.sh(c.documented("store.md", "rollout restart") + "\n" + awaitRollout)
+	c.sh(c.documented("administration/storage.md", "rollout restart") + "\n" + awaitRollout)
 	c.mustSend(s.plainURL(), "larger than the former reserve", 32<<20)
 	c.say("the volume is larger")
 
-	members := c.documented("store.md", "/app members")
+	members := c.documented("administration/storage.md", "/app members")
 	const allCurrent = `(?s)( current  .*){3}`
 	c.prints(three, "first stop it")
 	c.say("the store stops")
-	c.sh(c.documented("store.md", "--replicas=0"))
+	c.sh(c.documented("administration/storage.md", "--replicas=0"))
 	c.sh(three)
 	c.say("the store has grown\n", c.prints(members, allCurrent))
 	c.sh(awaitRollout)

@@ -23,7 +23,7 @@ func TestTheChannelTutorialCanBeFollowed(t *testing.T) {
 	s.ns = "films"
 	s.findMesh()
 	s.needsNoMesh("the tutorial's namespace is outside the mesh")
-	page, err := os.ReadFile("../../docs/tutorial-channel.md")
+	page, err := os.ReadFile("../../docs/start/first-sequence.md")
 	if err != nil {
 		t.Fatal(err)
 	}

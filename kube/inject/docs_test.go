@@ -10,10 +10,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The Deployment in docs/pods.md gets a sidecar that may call the ports that its Services target.
+// The Deployment in docs/speed/pods.md gets a sidecar that may call the ports that its Services target.
 func TestDocumentedDeploymentGetsASidecar(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/pods.md")
+	page, err := os.ReadFile("../../docs/speed/pods.md")
 	if err != nil {
 		t.Fatal(err)
 	}

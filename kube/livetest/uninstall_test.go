@@ -236,10 +236,10 @@ func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
 	in.uninstall()
 }
 
-// forced returns the commands from docs/installing.md for uninstalling when the controller cannot run.
+// forced returns the commands from docs/start/installing.md for uninstalling when the controller cannot run.
 func forced(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/installing.md")
+	page, err := os.ReadFile("../../docs/start/installing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +248,7 @@ func forced(t *testing.T) string {
 	_, rest, _ = strings.Cut(rest, "```sh\n")
 	text, _, found := strings.Cut(rest, "```")
 	if !found {
-		t.Fatal("docs/installing.md says no commands")
+		t.Fatal("docs/start/installing.md says no commands")
 	}
 	return text
 }

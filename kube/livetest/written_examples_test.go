@@ -57,10 +57,10 @@ func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 		os.WriteFile(filepath.Join(dir, "older.yaml"), []byte(in.file), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	pages, _ := filepath.Glob("../../docs/*.md")
+	pages, _ := filepath.Glob("../../docs/*/*.md")
 	tried := 0
-	for _, path := range append(pages, "../../README.md", "../../docs/design/upgrades.md", "../../docs/design/operations.md") {
-		if name := filepath.Base(path); name == "tutorial-channel.md" || name == "moving.md" {
+	for _, path := range append(pages, "../../README.md") {
+		if name := filepath.Base(path); name == "first-sequence.md" || name == "moving.md" {
 			continue // its commands need running pods, so kube/e2etest runs them
 		}
 		page, err := os.ReadFile(path)

@@ -60,7 +60,7 @@ func (w *work) takenAdvice(ctx context.Context, holder *metav1.OwnerReference) s
 		if len(w.c.Spec.Subscribers) > 0 { // an older release published the address, and Knative moved the Subscriptions
 			effect = lost
 		}
-		return fmt.Sprintf("%sTo move a Broker, see docs/moving.md. First name %s again in the ConfigMap in spec.config of Broker %s, and then run: %s",
+		return fmt.Sprintf("%sTo move a Broker, see docs/start/moving.md. First name %s again in the ConfigMap in spec.config of Broker %s, and then run: %s",
 			effect, holder.Kind, owner.Name, remove)
 	}
 	return ", so events sent there never reach this channel. Give one of the two another name"
@@ -77,7 +77,7 @@ func otherChannelKind(flow *unstructured.Unstructured) string {
 
 // undoKindEdit returns the instructions that put a flow back on its former kind of channel.
 func undoKindEdit(namespace string, flow *metav1.OwnerReference, apiVersion, kind string) string {
-	return fmt.Sprintf("To move a flow, see docs/moving.md. First undo the edit: kubectl -n %[1]s patch %[2]s --type merge -p "+
+	return fmt.Sprintf("To move a flow, see docs/start/moving.md. First undo the edit: kubectl -n %[1]s patch %[2]s --type merge -p "+
 		`'{"metadata":{"annotations":{%[3]q:"true"}},"spec":{"channelTemplate":{"apiVersion":%[4]q,"kind":%[5]q,"spec":null}}}'`+
 		" && kubectl -n %[1]s annotate %[2]s %[3]s-",
 		namespace, strings.ToLower(flow.Kind)+"/"+flow.Name, v1alpha1.AllowChannelChangeAnnotation, apiVersion, kind)

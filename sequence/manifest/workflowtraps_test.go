@@ -10,7 +10,7 @@ import (
 
 func TestTheWorkflowsOfTheManualHaveNoTraps(t *testing.T) {
 	t.Parallel()
-	pages, _ := filepath.Glob("../../docs/*.md")
+	pages, _ := filepath.Glob("../../docs/*/*.md")
 	example, noticed := regexp.MustCompile("(?s)```yaml\n(# \\S+\n[^`]*document:[^`]*)```"), ""
 	for _, page := range pages {
 		text, err := os.ReadFile(page)

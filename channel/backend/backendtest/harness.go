@@ -59,7 +59,7 @@ type Facts struct {
 	AckWait time.Duration
 
 	// AckFlush is how long the broker takes to persist an ack. A broker that is killed sooner may redeliver the record (see `kill
-	// -9` in docs/guarantees.md). A negative value means that a kill may lose an ack of any age.
+	// -9` in docs/flows/guarantees.md). A negative value means that a kill may lose an ack of any age.
 	AckFlush time.Duration
 
 	// Dedup says that the broker drops a second record with the same Record.Dedup.

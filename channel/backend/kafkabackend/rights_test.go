@@ -24,10 +24,10 @@ type right struct {
 	resource, name, pattern, operation string
 }
 
-// documented returns the ACLs that docs/permissions.md lists as required.
+// documented returns the ACLs that docs/administration/backends.md lists as required.
 func documented(t *testing.T) (all []right) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/permissions.md")
+	page, err := os.ReadFile("../../../docs/administration/backends.md")
 	must(t, err)
 	for line := range strings.Lines(string(page)) {
 		cells := strings.Split(line, "|")
@@ -49,7 +49,7 @@ func documented(t *testing.T) (all []right) {
 
 func TestTheDocumentedCommandsGrantTheDocumentedRights(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/permissions.md")
+	page, err := os.ReadFile("../../../docs/administration/backends.md")
 	must(t, err)
 	var granted []right
 	for line := range strings.Lines(string(page)) {

@@ -49,10 +49,10 @@ func (u *subjectsUsed) uses(op, pattern string) bool {
 	return false
 }
 
-// documented returns configuration example number n from docs/permissions.md.
+// documented returns configuration example number n from docs/administration/backends.md.
 func documented(t *testing.T, n int) string {
 	t.Helper()
-	page := string(readFile(t, filepath.Join("..", "..", "..", "docs", "permissions.md")))
+	page := string(readFile(t, filepath.Join("..", "..", "..", "docs", "administration", "backends.md")))
 	parts := strings.Split(page, "```conf\n")
 	if len(parts) <= n+1 {
 		t.Fatalf("the page has %d configurations", len(parts)-1)
@@ -103,7 +103,7 @@ func wantNoViolation(t *testing.T, complaints *testlog.Buffer) {
 	}
 }
 
-// The permissions in docs/permissions.md must be sufficient, and each of them must be needed.
+// The permissions in docs/administration/backends.md must be sufficient, and each of them must be needed.
 func TestTheDocumentedPermissionsAreThoseThatAreNeeded(t *testing.T) {
 	t.Parallel()
 	permissions := documented(t, 0)

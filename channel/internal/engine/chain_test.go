@@ -158,7 +158,7 @@ func TestChain_ACycleIsStoredOncePerRound(t *testing.T) {
 	})
 }
 
-// The short circuit affects only timing (docs/guarantees.md). Steps and sinks receive the same, whether or not events are stored
+// The short circuit affects only timing (docs/flows/guarantees.md). Steps and sinks receive the same, whether or not events are stored
 // between steps.
 func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *testing.T) {
 	failures := map[string]func(*egress.Request) egress.Result{

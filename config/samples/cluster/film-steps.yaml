@@ -1,4 +1,4 @@
-# The steps of ../films.yaml on a cluster: see docs/tutorial-channel.md. "ko resolve -f" builds their image.
+# The steps of ../films.yaml on a cluster: see docs/start/first-sequence.md. "ko resolve -f" builds their image.
 # Each step listens on PORT, which "sidestep colocate" changes when it puts them into one pod.
 ---
 apiVersion: apps/v1

@@ -111,13 +111,13 @@ var (
 )
 
 func TestNoStepOfTheManualActsOnHalfABodyOrDiesOfIt(t *testing.T) {
-	pages, err := filepath.Glob("../../../docs/*.md")
+	pages, err := filepath.Glob("../../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	found := 0
 	for _, page := range pages {
-		if filepath.Base(page) == "runtimes.md" {
+		if filepath.Base(page) == "frameworks.md" {
 			continue // it has only excerpts; hack/runtimes sends half a body to the whole steps
 		}
 		text, err := os.ReadFile(page)

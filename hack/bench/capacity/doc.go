@@ -1,5 +1,5 @@
 // Command capacity measures the CPU time per event, separately for the dispatcher and the broker. It varies the broker, the mode,
-// the number of steps and the event size. docs/capacity.md and "sidestep capacity" are based on its results.
+// the number of steps and the event size. docs/administration/capacity.md and "sidestep capacity" are based on its results.
 //
 //	clients --POST--> [ dispatcher standalone ] --POST--> steps, each of which answers with the event
 //	                            |

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Constants for `make bench-order`. docs/performance.md has its method and figures.
+// Constants for `make bench-order`. docs/speed/performance.md has its method and figures.
 const (
 	orderPrefix = "order-" // prefix of the contenders' names
 

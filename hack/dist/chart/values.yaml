@@ -2,7 +2,7 @@
 # knative-eventing, where Knative Eventing is:
 #   helm install sidestep sidestep-VERSION.tgz --namespace knative-eventing -f values.yaml
 
-# Settings, by the keys of docs/configuration.md. Secrets that are named here may be read.
+# Settings, by the keys of docs/reference/settings.md. Secrets that are named here may be read.
 #   backend: nats
 #   nats: {url: "nats://nats.example:4222", secret: sidestep-nats}
 config:
@@ -27,7 +27,7 @@ controller:
 
 dispatcher:
   minReplicas: 2
-  maxReplicas: 10               # the controller chooses the number: docs/capacity.md
+  maxReplicas: 10               # the controller chooses the number: docs/administration/capacity.md
   readPods: true                # to choose among a step's pods, and to use sidecars
   readIngresses: true           # to call Knative Services without their ingress' gateway
   readAutoscalers: false        # to call them without an activator, too
@@ -40,7 +40,7 @@ dispatcher:
 # Keeps the logs for backend embedded, and large payloads unless config.claim-check has a store.
 store:
   enabled: true
-  replicas: 1                   # 1 | 3; to change this, size or storageClass later: docs/store.md
+  replicas: 1                   # 1 | 3; to change this, size or storageClass later: docs/administration/storage.md
   size: 10Gi                    # of each volume
   storageClass: ""              # default: the cluster's
   fsGroup: 65532                # the group that may write to the volume; null on OpenShift, which assigns one
@@ -65,7 +65,7 @@ history:
 injector:
   enabled: true
 
-# Refuses the edit of a Sequence's or Parallel's kind of channel to or from SidestepChannel, which loses events: docs/moving.md.
+# Refuses the edit of a Sequence's or Parallel's kind of channel to or from SidestepChannel, which loses events: docs/start/moving.md.
 admission:
   refuseChannelChanges: true
 
@@ -75,7 +75,7 @@ tls:
   issuer: {kind: ClusterIssuer, name: knative-eventing-ca-issuer}
   clusterDomain: cluster.local
 
-# See docs/mesh.md.
+# See docs/administration/security.md.
 mesh:
   istio: false                  # gives all of Sidestep's pods Istio's sidecar
   openPorts: false              # lets Istio's ambient mode and Linkerd through the NetworkPolicies

@@ -46,7 +46,7 @@ func (m *move) advise(ctx context.Context) {
 		address = "\n  " + url
 	}
 	m.note("Next: point each sender at %s.%s", m.copy.id(), address)
-	idle := "its metrics show no more events, and no lag is left (docs/moving.md says where to look)"
+	idle := "its metrics show no more events, and no lag is left (docs/start/moving.md says where to look)"
 	if onSidestep(m.old) {
 		idle = `"sidestep flows" shows neither rate, lag nor dead letters for it`
 	}

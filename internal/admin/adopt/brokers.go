@@ -96,7 +96,7 @@ func (m *move) keepOrder(old, fresh object) {
 	case rabbit && parallelism == "1":
 		former = "with a parallelism of 1, RabbitMQ delivers one event at a time"
 	case rabbit:
-		m.note("Not copied: the parallelism %s of %s. To limit calls, annotate its Service: see docs/steps.md.", parallelism, old.id())
+		m.note("Not copied: the parallelism %s of %s. To limit calls, annotate its Service: see docs/steps/writing.md.", parallelism, old.id())
 		return
 	case annotations.text(orderingAnnotation) != sequence.PerKey || !onSidestep(m.old):
 		return

@@ -1,5 +1,5 @@
 // Package capacity estimates how many dispatchers and brokers a load needs. It holds the autoscaling policy (scaling.go) and the
-// model behind docs/capacity.md, the command "sidestep capacity" and the fleet simulation.
+// model behind docs/administration/capacity.md, the command "sidestep capacity" and the fleet simulation.
 //
 //	hack/bench/RESULTS.md -- go generate --> measured.go --.
 //	                                                       v

@@ -21,7 +21,7 @@ const (
 )
 
 // Dispatchers cannot measure how much time a proxy adds to a call, so these are estimates. They come from the benchmark in
-// docs/performance.md that runs five steps as five Knative Services, and then as one.
+// docs/speed/performance.md that runs five steps as five Knative Services, and then as one.
 const (
 	proxyPerCall = 700 * time.Microsecond
 	proxyPerMiB  = 2500 * time.Microsecond

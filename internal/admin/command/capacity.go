@@ -18,7 +18,7 @@ func (a *app) capacityCommand() *cobra.Command {
 		Use:   "capacity --events 5000/s",
 		Short: "Say how many dispatchers and brokers a load needs",
 		Long: "Says how many dispatchers and broker nodes a load needs, by what was measured:\n" +
-			"docs/capacity.md says how, and on what. It asks nobody.",
+			"docs/administration/capacity.md says how, and on what. It asks nobody.",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			if events == "" {

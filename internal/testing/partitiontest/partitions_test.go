@@ -32,7 +32,7 @@ const (
 	dispatcherVariable = "SIDESTEP_DISPATCHER"
 	natsVariable       = "SIDESTEP_NATS_SERVER"
 
-	// pauseLimit is the promise of docs/guarantees.md.
+	// pauseLimit is the promise of docs/flows/guarantees.md.
 	pauseLimit = 30 * time.Second
 	// noticeTime is longer than the election timeout of NATS and the session timeout of Kafka.
 	noticeTime = 10 * time.Second

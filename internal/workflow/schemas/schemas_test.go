@@ -225,7 +225,7 @@ func TestTheSchemasAcceptAllExamples(t *testing.T) {
 			files[file] = must(os.ReadFile(file))
 		}
 	}
-	for _, page := range must(filepath.Glob("../../../docs/*.md")) {
+	for _, page := range must(filepath.Glob("../../../docs/*/*.md")) {
 		for _, shown := range regexp.MustCompile("(?ms)^```yaml\n# (\\S+\\.yaml)\n(.*?)^```$").FindAllSubmatch(must(os.ReadFile(page)), -1) {
 			files[fmt.Sprintf("%s: %s", page, shown[1])] = shown[2]
 		}

@@ -1,5 +1,5 @@
 // Package testfile defines the format of *.test.yaml files, which "sidestep capture" writes and "sidestep test" runs.
-// docs/testing.md explains each field, and ../schemas/test.json is the schema for editors.
+// docs/workflows/testing.md explains each field, and ../schemas/test.json is the schema for editors.
 package testfile
 
 import (

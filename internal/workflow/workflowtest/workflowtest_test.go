@@ -84,20 +84,21 @@ func TestFilesAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-// testdata/manual/PAGE.test.yaml tests the workflows shown in docs/PAGE.md. The tutorial includes its own tests.
+// The files in testdata/manual/PAGE test the workflows shown in docs/PAGE.md. The tutorial includes its own tests.
 func TestTheExamplesOfTheManual(t *testing.T) {
 	t.Parallel()
 	shown := regexp.MustCompile("(?ms)^```yaml\n((?:# (\\S+\\.yaml)\n|document:).*?)^```$")
-	for _, test := range append(must(Find("testdata/manual")), "tutorial-order") {
+	const tutorial = "start/first-workflow/order.test.yaml"
+	for _, test := range append(must(Find("testdata/manual")), tutorial) {
 		dir := t.TempDir()
-		page, isFile := strings.CutSuffix(filepath.Base(test), ".test.yaml")
+		page := strings.TrimPrefix(filepath.Dir(test), "testdata/manual/")
 		for _, file := range shown.FindAllStringSubmatch(string(must(os.ReadFile("../../../docs/"+page+".md"))), -1) {
 			save(t, dir, cmp.Or(file[2], "unnamed.yaml"), file[1])
 		}
-		if isFile {
+		if test != tutorial {
 			save(t, dir, filepath.Base(test), string(must(os.ReadFile(test))))
 		}
-		if out := mustPass(t, dir); strings.Contains(out, "not reached") {
+		if out := mustPass(t, filepath.Join(dir, filepath.Base(test))); strings.Contains(out, "not reached") {
 			t.Error(out)
 		}
 	}

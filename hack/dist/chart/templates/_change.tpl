@@ -27,22 +27,22 @@
 {{- $has := (first $is.spec.volumeClaimTemplates).spec }}
 {{- $wants := (first .spec.volumeClaimTemplates).spec }}
 {{- if ne (include "sidestep.bytes" $has.resources.requests.storage) (include "sidestep.bytes" $wants.resources.requests.storage) }}
-{{- fail (printf "%s.size is %v, and %s has %v: first enlarge its claims, and run \"kubectl -n knative-eventing delete statefulset %s --cascade=orphan\" (docs/store.md)" $part $wants.resources.requests.storage $name $has.resources.requests.storage $name) }}
+{{- fail (printf "%s.size is %v, and %s has %v: first enlarge its claims, and run \"kubectl -n knative-eventing delete statefulset %s --cascade=orphan\" (docs/administration/storage.md)" $part $wants.resources.requests.storage $name $has.resources.requests.storage $name) }}
 {{- end }}
 {{- if ne (default "" $has.storageClassName) (default "" $wants.storageClassName) }}
-{{- fail (printf "%s.storageClass is %q, and %s has %q: first copy its files to new claims, and delete the StatefulSet (docs/store.md)" $part (default "" $wants.storageClassName) $name (default "" $has.storageClassName)) }}
+{{- fail (printf "%s.storageClass is %q, and %s has %q: first copy its files to new claims, and delete the StatefulSet (docs/administration/storage.md)" $part (default "" $wants.storageClassName) $name (default "" $has.storageClassName)) }}
 {{- end }}
 {{- if eq $part "store" }}
 {{- $members := contains "--peers=" (join " " (first $is.spec.template.spec.containers).args) | ternary 3 1 }}
 {{- if gt $members (int .spec.replicas) }}
-{{- fail "store.replicas is 1, and the store has 3 members, of which one alone cannot work: keep 3, or move logs and payloads to another backend and replace the store (docs/store.md#from-three-pods-to-one)" }}
+{{- fail "store.replicas is 1, and the store has 3 members, of which one alone cannot work: keep 3, or move logs and payloads to another backend and replace the store (docs/administration/storage.md#from-three-pods-to-one)" }}
 {{- else if lt $members (int .spec.replicas) }}
 {{- if gt (int $is.spec.replicas) 0 }}
-{{- fail "store.replicas is 3, and a store of one runs: first stop it with \"kubectl -n knative-eventing scale statefulset sidestep-store --replicas=0\" (docs/store.md#from-one-pod-to-three)" }}
+{{- fail "store.replicas is 3, and a store of one runs: first stop it with \"kubectl -n knative-eventing scale statefulset sidestep-store --replicas=0\" (docs/administration/storage.md#from-one-pod-to-three)" }}
 {{- end }}
 {{- range list "data-sidestep-store-1" "data-sidestep-store-2" }}
 {{- if lookup "v1" "PersistentVolumeClaim" $is.metadata.namespace . }}
-{{- fail (printf "the claim %s is left from an earlier store, whose files could replace those of this one: delete it first (docs/store.md#from-one-pod-to-three)" .) }}
+{{- fail (printf "the claim %s is left from an earlier store, whose files could replace those of this one: delete it first (docs/administration/storage.md#from-one-pod-to-three)" .) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -53,7 +53,7 @@
 {{- /* Helm would take over an object that an uninstall is still deleting, and the new release would then lack it. */ -}}
 {{- define "sidestep.checkNotDeleted" -}}
 {{- if dig "metadata" "deletionTimestamp" "" (lookup .apiVersion .kind (default "" .metadata.namespace) .metadata.name) }}
-{{- fail (printf "the %s %s is still being deleted: try again when it has gone, or remove its finalizers if no controller runs (docs/installing.md#uninstall)" .kind .metadata.name) }}
+{{- fail (printf "the %s %s is still being deleted: try again when it has gone, or remove its finalizers if no controller runs (docs/start/installing.md#uninstall)" .kind .metadata.name) }}
 {{- end }}
 {{- end }}
 

@@ -10,7 +10,7 @@ import (
 )
 
 func TestTheManualCountsTheSideLogsOfAStep(t *testing.T) {
-	page, err := os.ReadFile("../../docs/design/backends.md")
+	page, err := os.ReadFile("../../docs/administration/capacity.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: '{{ $value }} stored records of {{ $labels.namespace }}/{{ $labels.channel }} belong to no flow, and are not delivered'
-        action: 'apply their flow, or drop them: see docs/administration/backup.md'
+        action: 'apply their flow, or drop them: see docs/administration/backup.md#events-that-no-flow-owns'
     - alert: SidestepRemovedEventsWait
       expr: |
         max by (namespace, channel, subscription) (sidestep_subscription_lag_records{channel=~"removed-[0-9a-f]{16}"}) > 0
@@ -142,7 +142,7 @@ spec:
       labels: {severity: critical}
       annotations:
         summary: 'the disk of the backend is full, or a quota is used up, and senders get 503'
-        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/administration/storage.md)'
+        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/administration/storage.md#a-larger-volume)'
     - alert: SidestepBackendUnreachable
       expr: max(sidestep_backend_unreachable) > 0
       for: 2m
@@ -163,7 +163,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: 'The broker keeps the delivered events of {{ $value }} logs, which fill its disk'
-        action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/administration/backends.md is missing'
+        action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/administration/backends.md#permissions-on-nats-kafka-and-s3 is missing'
     - alert: SidestepEventsExpired
       expr: sum(increase(sidestep_records_expired_total[15m])) > 0
       labels: {severity: critical}
@@ -182,7 +182,7 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: '{{ $labels.pod }} has no memory for more events, and slows senders down'
-        action: 'let there be more dispatchers (docs/administration/capacity.md), or raise dispatch.byteBudget and their memory limit'
+        action: 'let there be more dispatchers (docs/administration/capacity.md#scaling), or raise dispatch.byteBudget and their memory limit'
     - alert: SidestepPayloadsFail
       expr: sum by (op, reason) (rate(sidestep_claim_failures_total{reason!="cancelled"}[5m])) > 0
       for: 10m
@@ -209,4 +209,4 @@ spec:
       labels: {severity: warning}
       annotations:
         summary: 'runs are missing from history'
-        action: 'the page shows the gap and its reason: see docs/administration/storage.md'
+        action: 'the page shows the gap and its reason: see docs/administration/storage.md#when-it-fails'

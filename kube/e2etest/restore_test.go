@@ -106,12 +106,12 @@ func (c *site) stopsForVeleroAndStartsAgain() {
 	c.t.Helper()
 	const sleeper = "image: busybox:1.37\n    command: [sleep, infinity]"
 	c.sh(c.documented("administration/backup.md", "--replicas=0"))
-	c.sh(strings.Replace(c.documented("design/operations.md", sleeper), sleeper, "image: registry.local/pause:dev", 1))
+	c.sh(strings.Replace(c.documented("administration/backup.md", sleeper), sleeper, "image: registry.local/pause:dev", 1))
 	mounted := c.sh(inSystem + "get pods -l app.kubernetes.io/name=sidestep-backup -o 'jsonpath={.items[*].spec.volumes[*].persistentVolumeClaim.claimName}'")
 	if claims := c.sh(inSystem + "get pvc -o 'jsonpath={.items[*].metadata.name}'"); mounted != claims {
 		c.t.Errorf("the pods for Velero mount %q, want %q", mounted, claims)
 	}
-	c.sh(c.documented("design/operations.md", "delete pod -l app.kubernetes.io/name=sidestep-backup"))
+	c.sh(c.documented("administration/backup.md", "delete pod -l app.kubernetes.io/name=sidestep-backup"))
 	c.isStillStopped()
 	const storePods = "sidestep-store --replicas="
 	c.sh(strings.Replace(c.documented("administration/backup.md", storePods+"1"), storePods+"1", storePods+envOr("STORE", "1"), 1))

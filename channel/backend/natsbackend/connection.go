@@ -47,7 +47,7 @@ func (c *connection) open(ctx context.Context, setUp func(context.Context) error
 		if c.nc != nil {
 			// A missing permission shows up as a timeout, which looks like a leader election. Report the real cause.
 			if denied := c.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
-				err = fmt.Errorf("%w: grant the subjects of docs/administration/backends.md: %w", denied, backend.ErrUnavailable)
+				err = fmt.Errorf("%w: grant the subjects of docs/administration/backends.md#nats-permissions: %w", denied, backend.ErrUnavailable)
 			}
 			c.nc.Close()
 			c.nc = nil

@@ -182,7 +182,7 @@ func (t *trimmer) deposeForgetful(ctx context.Context, readers []*jetstream.Cons
 		m.deposed, m.deposedAt, asked = leader, time.Now(), true
 		log := s.b.config.Logger.With("log", m.entry.Name, "consumer", m.consumer, "node", leader)
 		if err := s.command(ctx, "CONSUMER.LEADER.STEPDOWN", readers[i], fields{}); err != nil {
-			log.Error("a NATS node may have forgotten events under way, and does not step down: see docs/design/jetstream.md#skipped-events", "error", err)
+			log.Error("a NATS node may have forgotten events under way, and does not step down: see docs/administration/backends.md#skipped-events", "error", err)
 		} else {
 			log.Warn("a NATS node may have forgotten events under way; another node takes over")
 		}

@@ -50,7 +50,7 @@ func (b *Backend) warnIfUntested(cluster, version string) {
 		return
 	}
 	b.config.Logger.Warn("this version of NATS has not passed Sidestep's test with failing nodes, so events may stall or be lost when a node fails: "+
-		"run nats-server "+trialVersions[0]+" on all nodes, or test yours as docs/design/jetstream.md#versions says", "version", version)
+		"run nats-server "+trialVersions[0]+" on all nodes, or test yours as docs/administration/backends.md#nats-versions says", "version", version)
 }
 
 // isBefore reports whether a server's version is known to be lower than major, minor and patch.

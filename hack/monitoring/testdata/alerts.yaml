@@ -252,7 +252,7 @@ tests:
     exp_alerts:
     - exp_labels: {namespace: shop, channel: order, severity: warning}
       exp_annotations:
-        action: 'apply their flow, or drop them: see docs/administration/backup.md'
+        action: 'apply their flow, or drop them: see docs/administration/backup.md#events-that-no-flow-owns'
         summary: 20 stored records of shop/order belong to no flow, and are not delivered
 - name: the store is full
   interval: 1m
@@ -269,7 +269,7 @@ tests:
     - exp_labels:
         severity: critical
       exp_annotations:
-        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/administration/storage.md)'
+        action: '"kubectl sidestep flows -A" shows the step with the greatest lag. Mend it, or enlarge the claims data-sidestep-store-N (docs/administration/storage.md#a-larger-volume)'
         summary: the disk of the backend is full, or a quota is used up, and senders get 503
 - name: a broker is gone
   interval: 1m
@@ -322,7 +322,7 @@ tests:
     - exp_labels:
         severity: warning
       exp_annotations:
-        action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/administration/backends.md is missing'
+        action: 'the log of the dispatchers says why ("settled records are not removed"): mostly a right of docs/administration/backends.md#permissions-on-nats-kafka-and-s3 is missing'
         summary: 'The broker keeps the delivered events of 3 logs, which fill its disk'
 - name: Kafka has removed some
   interval: 1m
@@ -359,7 +359,7 @@ tests:
         pod: a
         severity: warning
       exp_annotations:
-        action: let there be more dispatchers (docs/administration/capacity.md), or raise dispatch.byteBudget and their memory limit
+        action: let there be more dispatchers (docs/administration/capacity.md#scaling), or raise dispatch.byteBudget and their memory limit
         summary: a has no memory for more events, and slows senders down
 - name: the payload store is down
   interval: 1m
@@ -451,7 +451,7 @@ tests:
     - exp_labels:
         severity: warning
       exp_annotations:
-        action: 'the page shows the gap and its reason: see docs/administration/storage.md'
+        action: 'the page shows the gap and its reason: see docs/administration/storage.md#when-it-fails'
         summary: 'runs are missing from history'
 - name: sources wait, and records expire
   interval: 1m

@@ -1,5 +1,5 @@
 // Package historydb is the history.Store on SQL: one schema and one set of queries for SQLite and PostgreSQL. It links no
-// driver; those are in with/sqlite and with/postgres. docs/design/history-database.md describes the tables.
+// driver; those are in with/sqlite and with/postgres. docs/administration/storage.md describes the tables.
 //
 //	db.go       opens the database, and handles a damaged file
 //	dialect.go  the differences between SQLite and PostgreSQL

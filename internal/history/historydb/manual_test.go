@@ -11,7 +11,7 @@ import (
 )
 
 func (f fixture) inManual(pattern string) [][]string {
-	text, err := os.ReadFile("../../../docs/design/history-database.md")
+	text, err := os.ReadFile("../../../docs/administration/storage.md")
 	f.must(err)
 	return regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1)
 }

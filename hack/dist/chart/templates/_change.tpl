@@ -27,10 +27,10 @@
 {{- $has := (first $is.spec.volumeClaimTemplates).spec }}
 {{- $wants := (first .spec.volumeClaimTemplates).spec }}
 {{- if ne (include "sidestep.bytes" $has.resources.requests.storage) (include "sidestep.bytes" $wants.resources.requests.storage) }}
-{{- fail (printf "%s.size is %v, and %s has %v: first enlarge its claims, and run \"kubectl -n knative-eventing delete statefulset %s --cascade=orphan\" (docs/administration/storage.md)" $part $wants.resources.requests.storage $name $has.resources.requests.storage $name) }}
+{{- fail (printf "%s.size is %v, and %s has %v: first enlarge its claims, and run \"kubectl -n knative-eventing delete statefulset %s --cascade=orphan\" (docs/administration/storage.md#a-larger-volume)" $part $wants.resources.requests.storage $name $has.resources.requests.storage $name) }}
 {{- end }}
 {{- if ne (default "" $has.storageClassName) (default "" $wants.storageClassName) }}
-{{- fail (printf "%s.storageClass is %q, and %s has %q: first copy its files to new claims, and delete the StatefulSet (docs/administration/storage.md)" $part (default "" $wants.storageClassName) $name (default "" $has.storageClassName)) }}
+{{- fail (printf "%s.storageClass is %q, and %s has %q: first copy its files to new claims, and delete the StatefulSet (docs/administration/storage.md#a-larger-volume)" $part (default "" $wants.storageClassName) $name (default "" $has.storageClassName)) }}
 {{- end }}
 {{- if eq $part "store" }}
 {{- $members := contains "--peers=" (join " " (first $is.spec.template.spec.containers).args) | ternary 3 1 }}

@@ -243,7 +243,7 @@ def checks(name: str, runtime: Runtime, port: int, log: Path, in_pod: bool) -> I
 
 def page_quotes_the_samples() -> None:
     page = Path(__file__).parents[2] / "docs/steps/frameworks.md"
-    quotes = re.findall(r"(?s)\]\((\.\./hack/runtimes/steps/[^)]+)\)[^\n]*\n\n```\w+\n(.*?)```", page.read_text())
+    quotes = re.findall(r"(?s)\]\((\.\./\.\./hack/runtimes/steps/[^)]+)\)[^\n]*\n\n```\w+\n(.*?)```", page.read_text())
     expect(len(quotes), len(RUNTIMES))
     expect([line for file, quote in quotes for line in quote.splitlines() if line.strip() not in (page.parent / file).read_text()], [])
 

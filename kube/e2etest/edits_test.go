@@ -179,7 +179,7 @@ spec:
 	return text
 }
 
-// Knative cannot change an existing branch of a Parallel, so users must edit the branch's Subscription (see docs/flows/guarantees.md).
+// Knative cannot change an existing branch of a Parallel, so users must edit the branch's Subscription (see docs/flows/sequences.md).
 // This test will fail once Knative fixes that.
 func TestABranchOfAParallelIsChangedByItsSubscription(t *testing.T) {
 	const flows = "flows.knative.dev/v1"

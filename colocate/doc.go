@@ -1,5 +1,5 @@
 // Package colocate runs the steps of a chain that share a pod with a single request to that pod's sidecar. It implements the
-// engine's channel.Pods. docs/design/kubernetes.md explains the design.
+// engine's channel.Pods. docs/design/pods.md explains the design.
 //
 //	Map: which steps share a pod               channel.Chain
 //	        |                                        | Run

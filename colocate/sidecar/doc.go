@@ -1,5 +1,5 @@
 // Package sidecar runs chains of steps in the pod that it is in. The reasons for its design
-// are in docs/design/kubernetes.md.
+// are in docs/design/pods.md.
 //
 //	dispatcher                     Sidecar                              steps
 //

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/internal/values"
 )
 
-// client fetches tokens with the OAuth 2.0 client credentials grant (RFC 6749, 4.4). docs/design/payloads-and-http.md explains
+// client fetches tokens with the OAuth 2.0 client credentials grant (RFC 6749, 4.4). docs/design/workflows.md explains
 // why we do not use golang.org/x/oauth2.
 type client struct {
 	authority string

@@ -1,6 +1,7 @@
 package swapbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,6 +151,7 @@ func (b *Backend) Leave(log string) {
 type placed struct {
 	place      Place
 	publishers atomic.Int64
+	seals      sync.Map // a *seal for each partition that has refused a record
 }
 
 // Place returns the current placement of a log.
@@ -269,6 +271,9 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 			to = backend.Partition(log, backend.PartitionOf(r, p.place.Ordered, p.place.Partitions))
 		}
 		err := b.publish(ctx, p.place.Home, to, r)
+		if errors.Is(err, backend.ErrSealed) && p.place.Next != "" && p.place.Ordered && !isAside(log) {
+			err = cmp.Or(b.finishSeal(ctx, p, to), err)
+		}
 		if left(err) && p.place.Next != "" {
 			err = b.publish(ctx, p.place.Next, to, r)
 		}

@@ -32,8 +32,6 @@ type order struct {
 	// closed or does not implement backend.Leader.
 	leader atomic.Pointer[backend.Leader]
 	side   atomic.Pointer[runner] // reads the side log
-	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
-	lostAt atomic.Int64
 
 	direct keyTasks // the keys with an event in flight that came straight from the channel's log, not from a queue
 	strays strays
@@ -232,7 +230,9 @@ func (o *order) tryLoad(ctx context.Context) bool {
 	}
 	defer o.loading.Unlock()
 	l, err := o.load(ctx)
-	o.yieldToLeader(err)
+	if errors.Is(err, ErrNotOurs) {
+		o.yieldToLeader(ctx)
+	}
 	return err == nil && l.known.Load()
 }
 
@@ -285,21 +285,29 @@ func (o *order) forget(l *keyQueues) {
 	})
 }
 
-// yieldToLeader resubscribes once this process has lost the leadership, which frees its unacked records for the new leader. The leadership
-// counts as lost when err has been ErrNotOurs continuously for yieldAfter.
-func (o *order) yieldToLeader(err error) {
-	if !errors.Is(err, ErrNotOurs) {
-		o.lostAt.Store(0)
-		return
-	}
-	now := time.Now().UnixNano()
-	if o.lostAt.CompareAndSwap(0, now) || now-o.lostAt.Load() < int64(yieldAfter) {
-		return
-	}
-	// Resubscribe only if the backend is reachable. During an outage there is no leader, and the subscription recovers by itself.
-	if _, err := o.main.eng.Backend.Lag(o.main.fetch, o.main.source, o.main.uid); err == nil {
-		o.lostAt.Store(0)
+// yieldToLeader resubscribes if this process has lost the leadership, which frees its unacked records for the new leader.
+func (o *order) yieldToLeader(ctx context.Context) {
+	if o.isDeposed(ctx) {
 		o.main.reopen()
+	}
+}
+
+// isDeposed tells a lost leadership from a late heartbeat, which can take yieldAfter. During an outage there is no leader, and the
+// subscription recovers by itself. So that time begins only when the backend has answered.
+func (o *order) isDeposed(ctx context.Context) bool {
+	if term, _ := o.term(); term != 0 {
+		return false
+	}
+	_, err := o.main.eng.Backend.Lag(ctx, o.main.source, o.main.uid)
+	return err == nil && !o.awaitTerm(ctx)
+}
+
+// awaitTerm waits up to yieldAfter until this process leads, and reports whether it does.
+func (o *order) awaitTerm(ctx context.Context) bool {
+	for end := time.Now().Add(yieldAfter); ; {
+		if term, _ := o.term(); term != 0 || !time.Now().Before(end) || !sleep.For(ctx, keyPoll) {
+			return term != 0
+		}
 	}
 }
 

@@ -257,7 +257,7 @@ func (o *order) unlock(key string) {
 func (q *queueEntry) storeFirstAt(l *keyLock, s *flow.Step, e, answer *event.Event, p *flow.Progress) error {
 	there := queueEntry{r: l.order.main, in: q.in, out: q.out}
 	err := there.storeFirst(s, e, answer, p)
-	if err != nil && !l.isValid() {
+	if err != nil && (l.order.isDeposed(q.r.session) || !l.isValid()) {
 		q.r.reopen() // start over from the record, because only the step's new leader can queue the event
 	}
 	return err

@@ -176,9 +176,8 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	if l == nil {
 		if q.r.sideLog {
 			q.r.reopen() // resubscribe to release our unacked records, because the new leader must read the whole side log
-		}
-		if term, _ := o.term(); term == 0 {
-			o.yieldToLeader(ErrNotOurs)
+		} else if q.r == q.in.r { // for a step whose log the event has skipped, see storeFirstAt
+			o.yieldToLeader(q.r.session)
 		}
 		return ErrNotOurs
 	}
@@ -200,6 +199,10 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress, extra ...backend.Header) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, append(extra, l.header(q.number))...)
+	if err == nil && !q.r.sideLog {
+		// A slow backend delays heartbeats too. If we gave up now, the event could be queued again under another number, and run twice.
+		q.r.order.awaitTerm(q.r.fetch)
+	}
 	if err == nil && !q.r.order.holds(l) {
 		// This process lost the leadership, and the new leader may not have seen the record just written. Fail, so that the original
 		// record stays unacked and is redelivered.

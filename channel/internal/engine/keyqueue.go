@@ -30,6 +30,9 @@ type keyQueues struct {
 	scanning      atomic.Bool
 	gaveWay       atomic.Bool // a key's turn has ended during the current scan
 	requeueFailed atomic.Bool // the latest write failed, so each key requeues one event at a time
+	// used is set until the side log is found empty. A write that seemed to fail can leave a copy of an event there. The reader must drop
+	// the copy while these queues still know that the event is done.
+	used atomic.Bool
 
 	mu        sync.Mutex
 	label     string // marks the records that this process has stored
@@ -158,6 +161,13 @@ func (l *keyQueues) nextAhead() uint64 {
 func (l *keyQueues) has(key string) bool {
 	_, ok := l.of(key)
 	return ok
+}
+
+func (l *keyQueues) isQueued(key string, number uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, there := slices.BinarySearch(l.keys[maphash.String(l.seed, key)].numbers, number)
+	return there
 }
 
 // of returns a shallow copy of a key's queue, if there is one. Do not read its numbers slice, which is guarded by l.mu.

@@ -250,7 +250,7 @@ func (o *order) load(ctx context.Context) (*keyQueues, error) {
 	l := o.keyQueues
 	o.mu.Unlock()
 	if l != nil && l.term == term {
-		if n, _ := l.left(); n > 0 || !l.known.Load() || time.Since(l.since) < rescanInterval {
+		if n, _ := l.left(); n > 0 || l.used.Load() || !l.known.Load() || time.Since(l.since) < rescanInterval {
 			return l, nil
 		}
 	}

@@ -24,8 +24,8 @@ func (o *order) prepare(side *runner) error {
 	}
 	if l.known.Load() {
 		o.findRedriven(side.fetch, l, time.Now())
-		_, due := l.left()
-		if due := time.Unix(0, due); due.After(side.due) {
+		events, due := l.left()
+		if due := time.Unix(0, due); due.After(side.due) && (events > 0 || !l.used.Load()) {
 			return errNotDue
 		}
 	}
@@ -40,7 +40,6 @@ type scan struct {
 	left    int
 	term    uint64 // the leadership term for the side log while the queues load; 0 if there is no single term
 	hasTerm bool   // true once the first record has set term
-	empty   bool   // true if the side log was found to hold no records at all
 }
 
 // read receives records from the side log and starts their tasks, until an error occurs.
@@ -88,8 +87,11 @@ func (o *order) read(side *runner) error {
 			continue
 		}
 		side.askingSince.Store(0)
-		at.left, at.empty = at.left-1, false
+		l.used.Store(true)
 		number, own := l.receive(rec)
+		if l.isQueued(rec.Key, number) { // copies of finished events must not use up the scan, or waiting events would seem lost
+			at.left--
+		}
 		if !l.known.Load() {
 			o.trackLoading(side, &at, own)
 		}
@@ -124,12 +126,14 @@ func (o *order) trackLoading(side *runner, at *scan, own bool) {
 
 // checkIdle is called when Receive times out. It ends the scan if the side log is empty.
 func (o *order) checkIdle(side *runner, at *scan) error {
+	side.keyQueues.used.Store(false) // before the count, so that a concurrent write sets it again
 	lag, err := o.main.eng.Backend.Lag(backend.ConfirmEmpty(side.session), o.log(), side.uid)
 	if err != nil || lag.Records > 0 {
+		side.keyQueues.used.Store(true)
 		return backend.IgnoreNotFound(err)
 	}
 	events, _ := side.keyQueues.left()
-	at.left, at.empty = 0, true
+	at.left = 0
 	if events > 0 && side.keyQueues.known.Load() {
 		o.forget(side.keyQueues) // the queues are stale: another process has consumed some of their events
 		return errReopen
@@ -145,10 +149,6 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 	if l.survey(last.began) {
 		o.forget(l)
 		return errReopen
-	}
-	if events, _ := l.left(); events == 0 && !last.empty {
-		last.left = 1
-		return nil
 	}
 	began := time.Now()
 	next := began
@@ -169,6 +169,9 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 		switch {
 		case !o.holds(l):
 			return ErrNotOurs
+		case events == 0 && l.used.Load():
+			last.left = 1
+			return nil
 		case events > 0 && pause <= 0:
 			*last = scan{began: time.Now(), total: events, left: events}
 			l.beginScan()

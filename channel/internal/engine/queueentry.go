@@ -199,6 +199,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress, extra ...backend.Header) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, append(extra, l.header(q.number))...)
+	l.used.Store(true)
 	if err == nil && !q.r.sideLog {
 		// A slow backend delays heartbeats too. If we gave up now, the event could be queued again under another number, and run twice.
 		q.r.order.awaitTerm(q.r.fetch)

@@ -112,3 +112,54 @@ func TestOrder_SurvivesLostConfirmationsWhileAKeyIsRequeued(t *testing.T) {
 		}
 	})
 }
+
+// The queues are rebuilt from the side log from time to time. By then, the copy of a finished event must be gone.
+func TestOrder_AnUnconfirmedWriteLeavesNoCopyBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, d := newDistant(t)
+		defer o.Stop()
+		for i := range 2 { // the first round creates the side log
+			d.lossy.Store(i == 1)
+			o.Mu.Lock()
+			o.refuse = true
+			o.Mu.Unlock()
+			o.Publish("c0", Keyed(fmt.Sprint(i+1), "bad"))
+			time.Sleep(time.Second)
+			d.lossy.Store(false)
+			o.accept()
+			time.Sleep(time.Minute)
+		}
+		o.Publish("c0", Keyed("3", "bad"))
+		time.Sleep(10 * time.Minute)
+		if left := o.Lag("c0", "u0"); o.count() != 3 || left != 0 {
+			t.Errorf("%d events were taken, and %d are left; want 3 and 0", o.count(), left)
+		}
+	})
+}
+
+// A scan reads as many records as there are waiting events. Copies must not use the scan up, or the event behind them would seem lost.
+func TestOrder_ManyCopiesDoNotHideAWaitingEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, d := newDistant(t)
+		defer o.Stop()
+		o.Publish("c0", Keyed("1", "bad"))
+		time.Sleep(time.Hour) // the next retry is far away, so no scan drops the copies as they come
+		for calls := len(o.Called("http://s0")); len(o.Called("http://s0")) == calls; {
+			time.Sleep(time.Second)
+		}
+		time.Sleep(time.Second)
+		d.lossy.Store(true)
+		const keys = 60
+		for i := range keys {
+			o.Publish("c0", Keyed("1", fmt.Sprint("bad", i)))
+		}
+		time.Sleep(100 * time.Millisecond)
+		d.lossy.Store(false)
+		o.Publish("c0", Keyed("2", "bad"))
+		o.accept()
+		time.Sleep(10 * time.Minute)
+		if left := o.Lag("c0", "u0"); o.count() != keys+2 || left != 0 {
+			t.Errorf("%d events were taken, and %d are left; want %d and 0", o.count(), left, keys+2)
+		}
+	})
+}

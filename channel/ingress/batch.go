@@ -2,11 +2,13 @@ package ingress
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
@@ -55,6 +57,12 @@ func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
 			return Refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("the batch has %d events, and maxBacklog is %d: split it", n, most))
 		}
 		release, err := x.Dispatcher.ReserveBacklog(x.request.Context(), x.channel, n)
+		if full := (*channel.BacklogError)(nil); errors.As(err, &full) {
+			return refusal{
+				status: http.StatusServiceUnavailable, retryAfter: retryAfterFull,
+				text: fmt.Sprintf("%s, so %d more do not fit; no event of the batch is stored", backlogText(full), n),
+			}
+		}
 		if err != nil {
 			return err
 		}

@@ -85,7 +85,7 @@ func TestBatch_InGzipStaysWithinMaxBacklog(t *testing.T) {
 	post(100).want(t, http.StatusRequestEntityTooLarge, "", "inflated")
 	post(6).want(t, http.StatusRequestEntityTooLarge, "", "maxBacklog")
 	post(3).want(t, http.StatusAccepted, "")
-	post(3).want(t, http.StatusServiceUnavailable, "5")
+	post(3).want(t, http.StatusServiceUnavailable, "5", "3 more do not fit; no event of the batch is stored")
 	post(2).want(t, http.StatusAccepted, "")
 	f.wantStored(5)
 	f.wantBudgetFree()

@@ -58,6 +58,10 @@ func quotaSpent(whose, but string) refusal {
 	}
 }
 
+func backlogText(e *channel.BacklogError) string {
+	return fmt.Sprintf("the channel %s has %d events to deliver, and may have %d", e.Channel, e.Events, e.Limit)
+}
+
 // refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
@@ -112,7 +116,7 @@ func classify(err error, limit int) refusal {
 	case errors.As(err, &payloads):
 		return quotaSpent("the large payloads of namespace "+payloads.Namespace+" have used up its quota", "; events below the threshold are accepted unless they lead to large data")
 	case errors.As(err, &backlog):
-		return quotaSpent(fmt.Sprintf("the channel %s has %d events to deliver, and may have %d", backlog.Channel, backlog.Events, backlog.Limit), "")
+		return quotaSpent(backlogText(backlog), "")
 	case errors.Is(err, backend.ErrFull):
 		return refusal{
 			status:     http.StatusServiceUnavailable,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -161,6 +162,9 @@ func (l *BacklogLimits) check(ctx context.Context) (limited bool, failed error) 
 		}
 		if events >= c.MaxBacklog {
 			over[c.LogName()] = &BacklogError{Channel: c.LogName(), Events: events, Limit: c.MaxBacklog}
+			if l.Room(c) == nil {
+				l.refuseNow(channels, over[c.LogName()])
+			}
 		}
 	}
 	closeEntrances(channels, over)
@@ -170,6 +174,16 @@ func (l *BacklogLimits) check(ctx context.Context) (limited bool, failed error) 
 		l.over.Store(&over)
 	}
 	return len(channels) > 0, failed
+}
+
+// refuseNow closes a channel that has just become full, because counting the remaining channels can take long.
+func (l *BacklogLimits) refuseNow(channels []*flow.Channel, full *BacklogError) {
+	over := map[string]*BacklogError{full.Channel: full}
+	if was := l.over.Load(); was != nil {
+		maps.Copy(over, *was)
+	}
+	closeEntrances(channels, over)
+	l.over.Store(&over)
 }
 
 // closeEntrances adds to over the entrance of each flow that has a channel in over.

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // moving is a backend that simulates a race: right after the backlog of the log m.to is read, an event moves there from m.from.
@@ -236,6 +237,31 @@ func TestBacklog_AnEntranceRefusesWhileALaterStepIsAtItsLimit(t *testing.T) {
 		time.Sleep(time.Minute)
 		if err := w.Dispatcher.Room(table[0]); err != nil {
 			t.Errorf("after all was delivered: %v", err)
+		}
+	})
+}
+
+// slowLags takes a second to count a log.
+type slowLags struct{ *membackend.Backend }
+
+func (s slowLags) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+	sleep.For(ctx, time.Second)
+	return s.Backend.Lag(ctx, log, group)
+}
+
+func TestBacklog_AFullChannelRefusesBeforeAllChannelsAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t, func(c *channel.Config) { c.Backend = slowLags{c.Backend.(*membackend.Backend)} })
+		defer w.Stop()
+		table := Pausing(Sequence(20, channel.Never, nil), "u0")
+		for _, c := range table {
+			c.MaxBacklog = 1
+		}
+		w.Apply(table...)
+		w.Publish("c0", NewEvent("1"))
+		time.Sleep(2 * time.Second)
+		if err := w.Dispatcher.Room(table[0]); !errors.Is(err, backend.ErrFull) {
+			t.Errorf("got %v, want ErrFull", err)
 		}
 	})
 }

@@ -86,8 +86,25 @@ func (d *document) localSteps(v value, p *LocalPod) {
 			if found := ix.find(sequence.Ref{APIVersion: "v1", Kind: serviceKind, Name: key.name}, key.namespace); found.why != nil {
 				found.why.report(serviceAt)
 			}
+			d.load.set.warnOfSharedAddress(key, serviceAt)
 		})
 	})
+}
+
+// warnOfSharedAddress warns if a LocalPod's Service has the address of another Service. A step's pod is found by the step's address.
+func (s *Set) warnOfSharedAddress(key objectKey, at value) {
+	var others []string
+	for other, svc := range s.services {
+		if own := s.services[key]; other != key && !svc.apart && !own.apart && svc.address != "" && svc.server() == own.server() {
+			others = append(others, other.String())
+		}
+	}
+	if others != nil {
+		s.unaddressed = append(s.unaddressed, &Problem{
+			File: at.doc.file, Line: at.line, Field: at.path,
+			Message: "warning: the sidecar never calls this Service, as " + slices.Min(others) + " has the same address: declare one Service for each address",
+		})
+	}
 }
 
 // LocalPods returns the declared LocalPods, sorted by namespace and name.

@@ -35,7 +35,8 @@ type Set struct {
 	stepsAt map[string]Problem
 	// misplaced has the warnings about Sidestep annotations on objects that do not support them.
 	misplaced Problems
-	// unaddressed has the warnings about cluster names without an address, and about unused entries of Loader.Services.
+	// unaddressed has the warnings about cluster names without an address, LocalPod steps without their own address, and unused
+	// entries of Loader.Services.
 	unaddressed Problems
 	// captured makes a step that has no address in the files fall back to its in-cluster address. See LoadCapture and ParseWorkflow.
 	captured bool

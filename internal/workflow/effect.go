@@ -231,3 +231,6 @@ func anyValues(texts map[string]string) map[string]any {
 	}
 	return members
 }
+
+// MayAnswerLate reports whether the answer to e may come after its call has ended. Pass true if e's target is a flow.
+func (e *Effect) MayAnswerLate(toFlow bool) bool { return e.AnswersWithin > 0 || !e.Detached && toFlow }

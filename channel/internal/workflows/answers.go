@@ -31,7 +31,7 @@ type promise struct {
 }
 
 func (w *activation) mayAnswerLate(e *workflow.Effect) bool {
-	return e.AnswersWithin > 0 || !e.Detached && w.step.Workflow.Targets[e.Target].Channel != ""
+	return e.MayAnswerLate(w.step.Workflow.Targets[e.Target].Channel != "")
 }
 
 // roomForAnswers returns how many more calls that may be answered late the run can start. Further calls wait their turn, or a run with

@@ -106,7 +106,7 @@ func (r *run) advance(ctx context.Context) {
 
 // hasRoomForAnswer reports whether the run stays within workflow.MaxWaits if e and the calls in flight are answered late.
 func (r *run) hasRoomForAnswer(e *workflow.Effect) bool {
-	late := e.AnswersWithin > 0 || !e.Detached && r.of.Targets[e.Target].Channel != ""
+	late := e.MayAnswerLate(r.of.Targets[e.Target].Channel != "")
 	return !late || r.step.Answers()+len(r.inFlight) < workflow.MaxWaits
 }
 

@@ -35,6 +35,10 @@ func (s *Set) Traps() (all Problems) {
 	}
 	for _, c := range v.Table().Channels {
 		for _, sub := range c.Subscriptions {
+			if p, known := s.stepsAt[sub.FullName()]; known && trap.HasInnerUnordered(v, v.Step(sub.UID)) {
+				p.Message = "warning: " + trap.InnerUnorderedText
+				all = append(all, &p)
+			}
 			for _, kind := range trap.InTable() {
 				if p, known := s.stepsAt[sub.FullName()]; known && trap.Has(v.Step(sub.UID), kind) {
 					p.Message = "warning: " + trap.Text(v.Step(sub.UID), kind)

@@ -101,7 +101,8 @@ func TestOrder_TheKeyOutlastsAnUnorderedInnerFlow(t *testing.T) {
 		"too long to save":      {strings.Repeat("/", 20000), "", ""},
 	} {
 		Bubble(t, name, func(t *testing.T) {
-			w := NewWorld(t)
+			var log testlog.Buffer
+			w := NewWorld(t, func(c *channel.Config) { c.Logger = log.Logger() })
 			defer w.Stop()
 			table := Sequence(3, channel.Always, nil)
 			for _, outer := range AsSequence("outer", table[:2]) {
@@ -119,8 +120,34 @@ func TestOrder_TheKeyOutlastsAnUnorderedInnerFlow(t *testing.T) {
 			w.Apply(table...)
 			w.Publish("c0", Keyed("1", c.key))
 			time.Sleep(time.Minute)
+			if strings.Count(log.String(), "trap=") != 1 || !strings.Contains(log.String(), "trap=InnerUnordered") {
+				t.Errorf("want one warning of the inner flow, got %s", log.String())
+			}
 			if got := w.Called("http://s1")[0].Event.Get("partitionkey"); got != c.want {
 				t.Errorf("the step after the inner flow got the key %.20q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestOrder_ARemovedKeyIsWarnedOfIfAStepFollows(t *testing.T) {
+	for step, want := range map[string]int{"a": 1, "b": 1, "c": 0} {
+		Bubble(t, step, func(t *testing.T) {
+			var log testlog.Buffer
+			w := NewWorld(t, func(c *channel.Config) { c.Logger = log.Logger() })
+			defer w.Stop()
+			table := Steps("abc", egress.Policy{})
+			for i, c := range table {
+				c.Ordered, c.ShortCircuit = true, channel.Always
+				w.Step(c.Subscriptions[0].Subscriber.URL, PassOn(i))
+			}
+			w.Step("http://"+step, func(*egress.Request) egress.Result { return egress.Result{Status: 200, Reply: Keyed("new", "")} })
+			w.Apply(table...)
+			w.Publish("c0", Keyed("1", "k"))
+			w.Publish("c0", Keyed("2", "k"))
+			time.Sleep(time.Minute)
+			if got := strings.Count(log.String(), "trap=KeyRemoved"); got != want {
+				t.Errorf("%d warnings, want %d", got, want)
 			}
 		})
 	}

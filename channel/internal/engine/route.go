@@ -221,6 +221,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	if s.Kind != flow.CallsURL || s.AnswersWithin > 0 {
 		t.r.eng.trapsOfAnswer(s, answer)
 	}
+	t.trapsOfOrder(s, answer)
 	if o := t.r.eng.hooks.Branches.Answered(s, at.Event, answer); o.Verdict != Undecided {
 		return t.route(s, o)
 	}

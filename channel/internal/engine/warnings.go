@@ -139,6 +139,17 @@ func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	}
 }
 
+// trapsOfOrder warns if the order of an event with a key ends at s.
+func (t *task) trapsOfOrder(s *flow.Step, answer *event.Event) {
+	switch {
+	case !s.Channel.Ordered || answer == nil:
+	case trap.HasInnerUnordered(t.view, s):
+		t.r.eng.Warner.LogTrap(s, "", trap.InnerUnordered, trap.InnerUnorderedText, answer)
+	case s.Kind == flow.CallsURL && t.in.rec.Key != "" && answer.Get("partitionkey") == "" && s.Successor() != nil:
+		t.r.eng.Warner.LogTrap(s, "", trap.KeyRemoved, trap.KeyRemovedText(s.StepName()), answer)
+	}
+}
+
 // trapsOfFailure warns if an event becomes a dead letter after one retryable failure, because its step has no retries.
 func (eng *Engine) trapsOfFailure(s *flow.Step, e *event.Event, last egress.Result) {
 	if trap.Has(s, trap.NoRetries) && last.Attempts == 1 && egress.Retryable(last) {
@@ -154,7 +165,7 @@ func (eng *Engine) bodyDiscarded(s *flow.Step, e *event.Event) {
 	}
 }
 
-// LogTrap warns once about a likely mistake in a workflow task.
+// LogTrap warns once about a likely mistake in a workflow task, or in the step itself if task is "".
 func (w *Warner) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e *event.Event) {
 	if w.traps.add(stepTrap{s.UID, k, task}) {
 		w.warnOfTrap(s, k, text, e)

@@ -82,7 +82,7 @@ func Text(s *flow.Step, k Kind) string {
 		return fmt.Sprintf("%s is ordered by key, and has got an event without the attribute partitionkey; such events arrive in any order: "+
 			"have the sender set the header ce-partitionkey, to the same value for all events that must stay in order", s.StepName())
 	case StepsNeverRun:
-		return StepsNeverRunText(s.Successor().StepName(), s.ReplyChannel.Answers())
+		return StepsNeverRunText(s.Successor().StepName(), s.ReplyChannel.Answers() && !s.ReplyChannel.NoAnswers)
 	case ChoiceLost:
 		next := s.Successor()
 		return fmt.Sprintf("a choice that is made at %s reaches only %s, and not %s or later steps, unless each step copies the attribute %s to its answer: "+

@@ -27,6 +27,8 @@ spec:
 {apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: inner}, spec: {steps: [{uri: "http://i"}]}}
 ---
 {apiVersion: flows.knative.dev/v1, kind: Parallel, metadata: {name: fan}, spec: {branches: [{subscriber: {uri: "http://a"}}, {subscriber: {uri: "http://b"}}]}}
+---
+{apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepSink, metadata: {name: out}, spec: {nats: {url: "nats://127.0.0.1:4", subject: out}}}
 `
 	const (
 		approve = "ref: {apiVersion: v1, kind: Service, name: approve}"
@@ -43,6 +45,7 @@ spec:
 		{"", inner, "the Sequence ends at this step, which is another flow, so price and the steps after it never run: add awaitFlows"},
 		{"awaitFlows: true", inner, ""},
 		{"awaitFlows: true", "ref: {apiVersion: flows.knative.dev/v1, kind: Parallel, name: fan}", "the Sequence ends at this step, which is another flow, so price and the steps after it never run: make it the last"},
+		{"awaitFlows: true", "ref: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepSink, name: out}", "the Sequence ends at this step, which is another flow, so price and the steps after it never run: make it the last"},
 		{"", approve, "a choice that is made at approve reaches only price, and not ship"},
 		{"carry: [answer]", approve, ""},
 	} {

@@ -107,8 +107,9 @@ func (a *app) printLetters(f *Fleet, all []adminapi.DeadLetter, limit int) {
 		s.Printf("There is no dead letter%s.\n", inNamespace(f))
 		return
 	}
-	const age, id, step, kind = 6, 18, 16, 12
-	const before = age + id + step + kind + 8
+	const age, step, kind = 6, 16, 12
+	id := idWidth(all, func(l *adminapi.DeadLetter) string { return cmp.Or(l.RunID, l.ID) })
+	before := age + id + step + kind + 8
 	s.Printf("%s\n", s.Dim(fmt.Sprintf("%*s  %-*s  %-*s  %-*s  %s", age, "AGE", id, "ID", step, "STEP", kind, "TYPE", "REASON")))
 	for i := range all {
 		l := &all[i]

@@ -117,10 +117,20 @@ func callsInFlight(ctx context.Context, f *Fleet, namespace string) []adminapi.A
 	return slices.Concat(attempts...)
 }
 
+// idWidth returns the width of a list's ID column. It grows with the ids, because users copy them into the next command.
+func idWidth[T any](rows []T, id func(*T) string) int {
+	width := 18
+	for i := range rows {
+		width = max(width, terminal.Columns(terminal.Text(id(&rows[i]))))
+	}
+	return min(width, 64)
+}
+
 func (a *app) printRuns(all []adminapi.Run) {
 	s, now := a.screen, time.Now()
-	const since, id, step, until = 6, 18, 16, 12
-	const before = since + id + step + until + 8
+	const since, step, until = 6, 16, 12
+	id := idWidth(all, func(r *adminapi.Run) string { return r.ID })
+	before := since + id + step + until + 8
 	s.Printf("%s\n", s.Dim(fmt.Sprintf("%*s  %-*s  %-*s  %-*s  %s", since, "SINCE", id, "ID", step, "STEP", until, "UNTIL", "WAITS FOR")))
 	for i := range all {
 		r, ends := &all[i], "-"

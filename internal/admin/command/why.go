@@ -292,6 +292,10 @@ func (a *app) uncut(text string, before int) string {
 	if !a.screen.Terminal {
 		return text
 	}
+	const narrowest, indent = 16, 8
+	if a.screen.Width-before < narrowest && before > narrowest { // long ids leave no room, so the text goes below its row
+		return "\n" + strings.Repeat(" ", indent) + a.uncut(text, indent)
+	}
 	return strings.ReplaceAll(fit(text, a.screen.Width-before), "\n", "\n"+strings.Repeat(" ", before))
 }
 

@@ -14,6 +14,7 @@ const (
 	LoginFailed      Reason = "LoginFailed"      // SASL or TLS
 	NotAuthorized    Reason = "NotAuthorized"    // the login lacks a right, or the data is Sidestep's own
 	TopicNotFound    Reason = "TopicNotFound"    // or the stream
+	StreamFull       Reason = "StreamFull"       // a sink's stream or account is at a limit
 	GroupInUse       Reason = "GroupInUse"       // another program reads as this group
 	TopicReplaced    Reason = "TopicReplaced"    // another topic ID, or an offset beyond the end
 	Undecodable      Reason = "Undecodable"      // a batch has stopped its partition

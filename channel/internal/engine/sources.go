@@ -85,6 +85,7 @@ func (eng *Engine) PublishRecord(ctx context.Context, c *flow.Channel, e *event.
 
 // inLogOf returns the Reservation for one of a Broker's writes. Each ordered Trigger and listening workflow has its own write, and a crash
 // may come between them. With a single name the half-written copy would win, and the other Triggers would discard their only copy.
+// asPartIn would not do: a reread copy can win the shared name, and would then run behind the later records of its key.
 func (c *Reservation) inLogOf(to *flow.Channel) *Reservation {
 	if c == nil || !c.perLog || !to.Ordered && !to.IsWorkflow() {
 		return c

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -89,7 +90,7 @@ func (g *gate) await(ctx context.Context, w *window, patience time.Duration) err
 	backoff := sleep.Backoff{First: firstPause, Max: recountAfter}
 	for began := time.Now(); ; {
 		asked := time.Now()
-		err := g.room(ctx, w)
+		err := g.room(ctx, w, time.Since(began) >= recountAfter)
 		if err == nil {
 			g.report.gate.Store(nil)
 			return nil
@@ -113,7 +114,8 @@ func flowProblem(err error) *stream.Problem {
 	return new(problemOf(err, stream.FlowNotReady))
 }
 
-func (g *gate) room(ctx context.Context, w *window) error {
+// room returns why the flow takes no record, or nil. nameKey costs reads, which a source that only outruns its flow should not make.
+func (g *gate) room(ctx context.Context, w *window, nameKey bool) error {
 	r := g.routeIn(g.Tables.Current())
 	if r.refusal != nil {
 		return r.refusal
@@ -131,11 +133,33 @@ func (g *gate) room(ctx context.Context, w *window) error {
 		}
 		limit := cmp.Or(s.Channel.MaxBacklog, r.to.MaxBacklog, defaultMaxBacklog)
 		if credit = min(credit, limit-unstored-b.Unsettled.Records+b.Journaled); credit <= 0 {
-			return stream.Problemf(stream.FlowFull, "the step %s (%s) has reached its maxBacklog of %d events", s.StepName(), s.Name, limit)
+			var key string
+			if nameKey {
+				key = g.stuckKey(ctx, s)
+			}
+			return stream.Problemf(stream.FlowFull, "the step %s (%s) has reached its maxBacklog of %d events%s", s.StepName(), s.Name, limit, key)
 		}
 	}
 	g.credit, g.counted = credit, time.Now()
 	return nil
+}
+
+// stuckKey returns a clause that names the commonest key in a sample of the events in a step's key queues, or "" if they are empty.
+func (g *gate) stuckKey(ctx context.Context, s *flow.Step) (clause string) {
+	const sample = 32 // for each partition
+	browser, can := g.Backend.(backend.Browser)
+	counts, most := map[string]int{}, 0
+	for i := 0; can && s.Channel.Ordered && i < max(1, s.Channel.Partitions) && most < sample/2; i++ {
+		left := sample
+		_ = browser.Browse(ctx, backend.SideLog(s.Channel.LogName(), s.UID, sidelog.Queues(i)), backend.Position{}, func(d *backend.Delivery) bool {
+			if counts[d.Key]++; counts[d.Key] > most {
+				most, clause = counts[d.Key], fmt.Sprintf("; events of the key %.100q are held up there", d.Key)
+			}
+			left--
+			return left > 0
+		})
+	}
+	return clause
 }
 
 // pass counts a record that await has made room for.

@@ -48,6 +48,14 @@ func (r *report) show() {
 	}
 }
 
+// showOnly shows a lag, and no problem.
+func (r *report) showOnly(lag *int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.shown, r.lag, r.server = true, lag, stream.Problem{}
+	r.gate.Store(nil)
+}
+
 func (r *report) hide() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -81,6 +81,7 @@ type client struct {
 	report *report
 	output *output // nil for a source
 	start  startState
+	rival  rival
 	stop   context.CancelFunc
 	done   chan struct{}
 }

@@ -19,7 +19,16 @@ const (
 	drainTimeout = 3 * time.Second
 	// maxIdleHold is how long a paused source keeps fetched records. Its flow may need that memory to catch up.
 	maxIdleHold = 5 * time.Second
+	// pausedCheckInterval is how often each process asks for the lag of a paused source, which has no leader.
+	pausedCheckInterval = 15 * time.Second
+	rivalShownFor       = time.Minute
 )
+
+// rival remembers that another program has read as the source's group. A JetStream client cannot be seen between its requests.
+type rival struct {
+	problem error
+	seen    time.Time
+}
 
 // reading is the use of one Reader, within one term of leadership.
 type reading struct {
@@ -34,6 +43,9 @@ type reading struct {
 
 // read reads a source until something ends the reading, and returns the cause.
 func (rt *Runtime) read(ctx context.Context, c *client) error {
+	if rt.isPaused(c) {
+		return rt.watchLag(ctx, c)
+	}
 	return rt.Engine.Lead(c.UID, func(fetching, working context.Context, leads func() bool) error {
 		ctx, stop := context.WithCancelCause(ctx)
 		defer stop(nil)
@@ -47,19 +59,53 @@ func (rt *Runtime) read(ctx context.Context, c *client) error {
 		}
 		if err == nil {
 			r.run(ctx, working, stop)
+			if cause := context.Cause(ctx); c.Source.IsNATS() && problemOf(cause, "").Reason == stream.GroupInUse {
+				c.rival = rival{cause, time.Now()}
+			}
 		}
 		return cmp.Or(context.Cause(ctx), err)
 	})
+}
+
+func (rt *Runtime) isPaused(c *client) bool {
+	s := rt.Tables.Current().Step(c.UID)
+	return s != nil && s.Paused
+}
+
+// watchLag reports a source's lag until it is resumed. It reports no problem, because users pause a source to work on its servers.
+func (rt *Runtime) watchLag(ctx context.Context, c *client) error {
+	defer c.report.hide()
+	for asked := (time.Time{}); sleep.For(ctx, leaderPoll) && rt.isPaused(c); {
+		if time.Since(asked) >= pausedCheckInterval {
+			c.report.showOnly(rt.lagOf(ctx, c))
+			asked = time.Now()
+		}
+	}
+	return errReopen
+}
+
+// lagOf returns nil if the lag is unknown.
+func (rt *Runtime) lagOf(ctx context.Context, c *client) *int64 {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if a, err := rt.grant(ctx, &c.Source.Endpoint, c.report.logger); err == nil {
+		if lag, err := a.driver.Lag(ctx, c.Source, a.Access); err == nil {
+			return &lag
+		}
+	}
+	return nil
 }
 
 func (r *reading) open(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if r.access, err = r.grant(ctx, &r.Source.Endpoint, r.report.logger); err == nil {
-		r.reader, err = r.access.driver.OpenReader(ctx, r.specToOpen(ctx), r.access.Access)
+		spec := r.specToOpen(ctx)
+		r.access.TopicIDs = r.start.topicIDs
+		r.reader, err = r.access.driver.OpenReader(ctx, spec, r.access.Access)
 	}
 	if problemOf(err, "").Reason == stream.TopicNotFound {
-		r.noteStart(ctx) // all records of the topic will be newer than the source
+		r.noteStart(ctx, nil) // all records of the topic will be newer than the source
 	}
 	return err
 }
@@ -148,10 +194,12 @@ func (r *reading) tend(ctx context.Context) (err error) {
 func (r *reading) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	r.noteStart(ctx)
 	p, err := r.reader.Check(ctx)
-	if err != nil {
+	if r.noteStart(ctx, p.TopicIDs); err != nil {
 		return err
+	}
+	if time.Since(r.rival.seen) < rivalShownFor {
+		p.Stopped = r.rival.problem
 	}
 	if r.report.expired.Add(p.Expired); p.Expired > 0 {
 		r.report.logger.Error("the server deleted records before the source read them: raise its retention, or let the flow catch up", "records", p.Expired)

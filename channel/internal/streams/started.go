@@ -2,6 +2,8 @@ package streams
 
 import (
 	"context"
+	"encoding/json"
+	"maps"
 	"strings"
 	"time"
 
@@ -10,7 +12,8 @@ import (
 )
 
 // A server deletes a group's offsets together with its topic or stream. A recreated topic thus looks like a first start, at which
-// "latest" would skip its first records. So a note in the payload store says that a source has started before.
+// "latest" would skip its first records. So a note in the payload store says that a source has started before, and has the IDs of
+// the Kafka topics that it read.
 const (
 	startNoteTTL     = 90 * 24 * time.Hour
 	startNoteRenewal = 24 * time.Hour
@@ -21,8 +24,9 @@ const (
 
 // startState is a client's copy of the note.
 type startState struct {
-	started bool
-	renewAt time.Time
+	started  bool
+	topicIDs map[string]string
+	renewAt  time.Time
 }
 
 func (r *reading) startNote() string {
@@ -32,11 +36,13 @@ func (r *reading) startNote() string {
 // specToOpen returns the source's spec. After the first start, a group without offsets begins at the earliest record.
 func (r *reading) specToOpen(ctx context.Context) *stream.Source {
 	spec := *r.Source
-	if !r.start.started && spec.InitialOffset != stream.Earliest && r.Claims != nil {
+	if r.Claims != nil { // another process may have written the note since the last opening
 		ctx, cancel := context.WithTimeout(ctx, startNoteTimeout)
 		defer cancel()
-		_, err := r.Claims.Room().GlobalNote(ctx, r.startNote())
-		r.start.started = err == nil
+		if text, err := r.Claims.Room().GlobalNote(ctx, r.startNote()); err == nil {
+			r.start.started = true
+			_ = json.Unmarshal(text, &r.start.topicIDs) // an older release's note is empty
+		}
 	}
 	if r.start.started {
 		spec.InitialOffset = stream.Earliest
@@ -44,14 +50,19 @@ func (r *reading) specToOpen(ctx context.Context) *stream.Source {
 	return &spec
 }
 
-func (r *reading) noteStart(ctx context.Context) {
-	if r.start.started = true; r.Source.InitialOffset == stream.Earliest || r.Claims == nil || time.Now().Before(r.start.renewAt) {
+// noteStart writes the note if that is due. topicIDs is nil if they are unknown.
+func (r *reading) noteStart(ctx context.Context, topicIDs map[string]string) {
+	if topicIDs != nil && !maps.Equal(topicIDs, r.start.topicIDs) {
+		r.start = startState{topicIDs: topicIDs}
+	}
+	if r.start.started = true; r.Claims == nil || time.Now().Before(r.start.renewAt) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, startNoteTimeout)
 	defer cancel()
 	r.start.renewAt = time.Now().Add(startNoteRenewal)
-	if r.Claims.Room().PutGlobalNote(ctx, r.startNote(), nil, startNoteTTL) != nil {
+	text, _ := json.Marshal(r.start.topicIDs)
+	if r.Claims.Room().PutGlobalNote(ctx, r.startNote(), text, startNoteTTL) != nil {
 		r.start.renewAt = time.Now().Add(startNoteRetry)
 	}
 }

@@ -46,7 +46,7 @@ func TestSource_AFailingKeyHoldsUpNoOtherUntilMaxBacklog(t *testing.T) {
 			t.Fatalf("%d are written; the status is %+v", len(w.written()), s)
 		}
 		w.server.produceKeyed(60, 300, 6)
-		s := w.wantStatus(sourceLog, stream.FlowFull, "(seq-0) has reached its maxBacklog of 20")
+		s := w.wantStatus(sourceLog, stream.FlowFull, `(seq-0) has reached its maxBacklog of 20 events; events of the key "0"`)
 		if backlog, used := w.Lag("c0", "u0"), w.Dispatcher.Budget.Used(); backlog != 20 || *s.Lag != 300-s.Records || used >= 1<<20 {
 			t.Errorf("the backlog is %d, the lag %d, and %d bytes are held", backlog, *s.Lag, used)
 		}
@@ -219,5 +219,55 @@ func TestSource_StartsAtTheLatestRecordOnlyOnce(t *testing.T) {
 				t.Errorf("%+v: the initial offset is %q", start, w.server.initial)
 			}
 		}
+	})
+}
+
+func TestSource_RemembersItsTopicsIDAcrossRestarts(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for id, want := range []string{"", "0", "1"} {
+			w.Stop()
+			w.server.topicID = id
+			w.startProcess(nil, topicToTopic())
+			if w.wantStatus(sourceLog, "", ""); w.server.knownID != want {
+				t.Errorf("the reader was told the ID %q, want %q", w.server.knownID, want)
+			}
+		}
+	})
+}
+
+func TestSource_ShowsItsLagDuringAPause(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.Apply(topicToTopic()...)
+		w.wantStatus(sourceLog, "", "")
+		table := topicToTopic()
+		table[3].Subscriptions[0].Paused = true
+		w.Apply(table...)
+		w.server.with(func() { w.server.down = errors.New("maintenance") })
+		if s := w.wantStatus(sourceLog, "", ""); s.Lag != nil {
+			t.Errorf("the lag is %d without a server", *s.Lag)
+		}
+		w.server.with(func() { w.server.down = nil })
+		w.server.produceKeyed(0, 5, 2)
+		if s := w.wantStatus(sourceLog, "", ""); s.Lag == nil || *s.Lag != 5 {
+			t.Errorf("the status is %+v", s)
+		}
+		w.Apply(topicToTopic()...)
+		if s := w.wantStatus(sourceLog, "", ""); *s.Lag != 0 {
+			t.Errorf("the lag ends at %d", *s.Lag)
+		}
+	})
+}
+
+func TestSource_ShowsAnotherJetStreamClientForAMinute(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		table := topicToTopic()
+		table[3].Subscriptions[0].Source = &stream.Source{Endpoint: stream.Endpoint{Namespace: "ns", URL: "nats://nats"}, Stream: "ORDERS"}
+		w.server.readError = stream.Problemf(stream.GroupInUse, "another program")
+		w.Apply(table...)
+		w.server.produceKeyed(0, 5, 2)
+		if s := w.wantStatus(sourceLog, stream.GroupInUse, "another program"); s.Records != 5 {
+			t.Errorf("%d records have passed", s.Records)
+		}
+		w.wantStatus(sourceLog, "", "")
 	})
 }

@@ -39,6 +39,8 @@ type server struct {
 	keys      []string // the Idempotency-Keys of written
 	password  string   // of the last Reader
 	initial   string   // its InitialOffset
+	knownID   string   // the ID of the topic that it was told
+	readError error    // fails the next Read
 	clients   int
 }
 
@@ -105,12 +107,20 @@ func (s *server) OpenReader(ctx context.Context, spec *stream.Source, a driver.A
 		return nil, err
 	}
 	s.with(func() { s.clients, s.password, s.initial = s.clients+1, a.Secret["password"], spec.InitialOffset })
+	s.with(func() { s.knownID = a.TopicIDs["orders"] })
 	return r, nil
+}
+
+func (s *server) Lag(ctx context.Context, _ *stream.Source, _ driver.Access) (int64, error) {
+	return s.lag(), s.call(ctx, func() {})
 }
 
 func (r *reader) Read(ctx context.Context) (b driver.Batch, err error) {
 	r.release()
 	for {
+		if r.with(func() { err, r.readError = r.readError, nil }); err != nil {
+			return b, err
+		}
 		if err := r.call(ctx, func() { b = r.take() }); err != nil {
 			return b, err
 		}
@@ -149,7 +159,7 @@ func (r *reader) Commit(ctx context.Context, offsets map[driver.Partition]int64)
 }
 
 func (r *reader) Check(ctx context.Context) (driver.Progress, error) {
-	return driver.Progress{Lag: r.lag()}, r.call(ctx, func() {})
+	return driver.Progress{Lag: r.lag(), TopicIDs: map[string]string{"orders": fmt.Sprint(r.topicID)}}, r.call(ctx, func() {})
 }
 
 func (r *reader) Close() {
@@ -192,7 +202,7 @@ func (w *world) configure(c *channel.Config) {
 	if w.PayloadWorld != nil {
 		c.Claims = w.Claims
 	}
-	c.Streams.Kafka = w.server
+	c.Streams.Kafka, c.Streams.NATS = w.server, w.server
 	c.Streams.Secrets = func(context.Context, string, string) (keys map[string]string, _ error) {
 		w.server.with(func() { keys = map[string]string{"password": w.secret} })
 		return keys, nil

@@ -120,6 +120,9 @@ func (l *link) open(ctx context.Context, d *dialer, address string) error {
 	if d.tls == nil && hungUp(err) {
 		return fmt.Errorf("%w; %w: set tls, where tls: {} trusts the system's authorities", err, ErrMayWantTLS)
 	}
+	if hungUp(err) { // with TLS 1.3, a broker refuses a client's certificate only after the handshake
+		return fmt.Errorf("%w: %w", ErrTLS, err)
+	}
 	if err != nil {
 		return err
 	}

@@ -27,10 +27,12 @@ type Config struct {
 type Driver interface {
 	// OpenReader returns once the group has a committed position in every partition. It fetches no record yet.
 	OpenReader(context.Context, *stream.Source, Access) (Reader, error)
+	// Lag returns Progress.Lag without changing anything on the server. It fails if the group has no position yet.
+	Lag(context.Context, *stream.Source, Access) (int64, error)
 	OpenWriter(context.Context, *stream.Sink, Access) (Writer, error)
 }
 
-// Access is all that a client may use. Only Secret may be nil.
+// Access is all that a client may use. Only Secret and TopicIDs may be nil.
 type Access struct {
 	// Secret has the keys of the object's Secret.
 	Secret map[string]string
@@ -39,6 +41,8 @@ type Access struct {
 	// Reserve waits for bytes of the namespace's memory, for a response or a decompressed batch. A caller may hold several reservations.
 	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 	Logger  *slog.Logger
+	// TopicIDs is the Progress.TopicIDs of the source's previous Reader.
+	TopicIDs map[string]string
 }
 
 // Reader reads from a group's committed positions onwards. One goroutine calls Read, and another calls Commit and Check. After any
@@ -95,6 +99,8 @@ type Progress struct {
 	Stopped error
 	// Subjects lists the subjects that a JetStream source reads: its own filters, or else the stream's subjects.
 	Subjects []string
+	// TopicIDs has the IDs of a Kafka source's topics, by name.
+	TopicIDs map[string]string
 }
 
 // ErrRejected is wrapped by Writer.Write if the server will never take this event, for example because of its size.

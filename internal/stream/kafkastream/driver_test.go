@@ -270,3 +270,33 @@ func TestARejectedRecordTakesNoOtherWithIt(t *testing.T) {
 	}
 	writes.Wait()
 }
+
+func TestARecreatedTopicWithoutOffsetsStopsTheSource(t *testing.T) {
+	f := newFixture(t, 1)
+	progress, err := f.open("").Check(t.Context())
+	must(t, err)
+	a := drivertest.Access(t, nil)
+	a.TopicIDs, f.source.ConsumerGroup = progress.TopicIDs, f.topic+"-expired"
+	f.openWith(a, "")
+	f.request(&kmsg.DeleteTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &f.topic}}})
+	f.create(f.topic, 1)
+	f.produce(f.client(), 0, "x")
+	f.source.ConsumerGroup = f.topic + "-deleted" // Kafka deletes the offsets only after a while
+	f.openWith(a, stream.TopicReplaced)
+	f.setOffset(0)
+	drivertest.Expect(t, f.openWith(a, ""), "x")
+}
+
+func TestAskingForTheLagCommitsNothing(t *testing.T) {
+	f := newFixture(t, 1)
+	f.produce(f.admin, 0, "a", "b", "c")
+	for range 2 {
+		if lag, err := (Driver{}).Lag(t.Context(), &f.source, drivertest.Access(t, nil)); err == nil {
+			t.Errorf("a group without offsets has a lag of %d", lag)
+		}
+	}
+	f.setOffset(1)
+	if lag, err := (Driver{}).Lag(t.Context(), &f.source, drivertest.Access(t, nil)); err != nil || lag != 2 {
+		t.Errorf("got %d, %v", lag, err)
+	}
+}

@@ -88,6 +88,26 @@ func (Driver) OpenReader(ctx context.Context, s *stream.Source, a driver.Access)
 	return r, nil
 }
 
+// Lag implements driver.Driver.
+func (Driver) Lag(ctx context.Context, s *stream.Source, a driver.Access) (lag int64, _ error) {
+	c, err := newClient(&s.Endpoint, a, "Read")
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	r := &reader{client: c, group: group{c.cluster, s.Group(), s.Namespace + "/" + s.Name}}
+	for _, topic := range s.Topics {
+		state, err := r.describe(ctx, topic)
+		if err != nil || len(state.positions) == 0 {
+			return 0, cmp.Or[error](err, kafka.GroupIdNotFound)
+		}
+		for i, p := range state.online {
+			lag += max(0, state.ends[i]-state.positions[p.Index].offset)
+		}
+	}
+	return lag, nil
+}
+
 func (r *reader) Close() {
 	r.client.Close()
 	r.fetches.release()
@@ -118,13 +138,15 @@ func (r *reader) commit(ctx context.Context, t *topic, offsets map[int32]int64) 
 }
 
 func (r *reader) Check(ctx context.Context) (progress driver.Progress, _ error) {
+	progress.TopicIDs = make(map[string]string, len(r.topics))
 	for _, t := range r.topics {
+		progress.TopicIDs[t.name] = t.id
 		state, err := r.refresh(ctx, t)
 		if err == nil {
 			err = r.skipExpired(ctx, t, state)
 		}
 		if err != nil {
-			return progress, r.explain(err, t.name)
+			return driver.Progress{}, r.explain(err, t.name)
 		}
 		for i, p := range state.online {
 			progress.Lag += max(0, state.ends[i]-t.committed[p.Index])
@@ -225,7 +247,7 @@ func (r *reader) verify(t *topic, state *topicState) error {
 	differs := func(id string) bool {
 		return id == truncatedID || id != "" && id != noTopicID && state.id != noTopicID && id != state.id
 	}
-	if differs(t.id) {
+	if differs(t.id) || len(state.positions) == 0 && differs(r.access.TopicIDs[t.name]) { // Kafka deletes the offsets with their topic
 		return r.replaced(t)
 	}
 	for _, at := range state.positions {

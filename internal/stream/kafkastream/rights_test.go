@@ -70,3 +70,39 @@ func TestTheRightsOfAConsumerAndAProducerAreEnough(t *testing.T) {
 	drivertest.Expect(t, r, "a")
 	drivertest.WantProgress(t, r, 0, 0)
 }
+
+func TestClientCertificates(t *testing.T) {
+	if os.Getenv("SIDESTEP_LONG") == "" {
+		t.Skip("with SIDESTEP_LONG=1: it starts a broker of its own")
+	}
+	ca, key := drivertest.Certificate(t, "broker")
+	ann, annsKey := drivertest.Certificate(t, "ann")
+	other, othersKey := drivertest.Certificate(t, "ann")
+	keystore, truststore := filepath.Join(t.TempDir(), "keystore"), filepath.Join(t.TempDir(), "truststore")
+	must(t, os.WriteFile(keystore, []byte(key+ca), 0o600))
+	must(t, os.WriteFile(truststore, []byte(ann), 0o600))
+	b := kafkabroker.StartForTest(t, kafkabroker.Options{
+		Secure: &kafkabroker.Secure{Keystore: keystore, User: "unused", Password: "unused"},
+		Properties: map[string]string{
+			"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SECURE:SSL", "broker.session.timeout.ms": "60000",
+			"ssl.client.auth": "required", "ssl.truststore.type": "PEM", "ssl.truststore.location": truststore,
+		},
+	})
+	f := &fixture{t: t, topic: "orders", source: stream.Source{Topics: []string{"orders"}}}
+	f.source.Endpoint = stream.Endpoint{Namespace: "shop", Name: "orders", BootstrapServers: []string{b.Address}}
+	f.admin = f.client()
+	f.create("orders", 1)
+	f.setOffset(0)
+	f.source.BootstrapServers = []string{b.SecureAddress}
+	login := func(certificate, key string) driver.Access {
+		return drivertest.Access(t, map[string]string{"protocol": "SSL", "ca.crt": ca, "user.crt": certificate, "user.key": key})
+	}
+	r := f.openWith(login(ann, annsKey), "")
+	w, err := Driver{}.OpenWriter(t.Context(), &stream.Sink{Endpoint: f.source.Endpoint, Topic: "orders"}, login(ann, annsKey))
+	must(t, err)
+	defer w.Close()
+	must(t, w.Write(t.Context(), drivertest.Event("a"), "a"))
+	drivertest.Expect(t, r, "a")
+	f.openWith(login("", ""), stream.LoginFailed)
+	f.openWith(login(other, othersKey), stream.LoginFailed)
+}

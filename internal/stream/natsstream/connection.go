@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"time"
 
@@ -23,6 +24,9 @@ const (
 	requestTimeout = 10 * time.Second
 	connectTimeout = 5 * time.Second // for each server
 )
+
+// noRoom matches JetStream's refusals for lack of room. A full stream has the same error code as a broken disk.
+var noRoom = regexp.MustCompile(`^(maximum (messages|bytes)|resource limits exceeded|insufficient .*resources)`)
 
 // Driver implements driver.Driver.
 type Driver struct{}
@@ -118,16 +122,20 @@ func (c *connection) call(ctx context.Context, requests func(context.Context) er
 
 // explain turns an error into a *stream.Problem, if users can act on it.
 func explain(err error) error {
-	switch {
+	switch refusal, refused := errors.AsType[*jetstream.APIError](err); {
 	case err == nil:
 	case errors.Is(err, nats.ErrPermissionViolation):
 		return stream.Problemf(stream.NotAuthorized, "the login needs another permission: %.400v", err)
 	case errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked), strings.Contains(strings.ToLower(err.Error()), nats.AUTHORIZATION_ERR):
 		return stream.Problemf(stream.LoginFailed, "the server refuses the login: check user and password, token or creds in the Secret of spec.auth")
-	case access.IsTLSRefusal(err), errors.Is(err, nats.ErrSecureConnWanted):
+	case access.IsTLSRefusal(err), errors.Is(err, nats.ErrTLS), errors.Is(err, nats.ErrSecureConnWanted):
 		return stream.Problemf(stream.LoginFailed, "check the URL, and the Secret's ca.crt and user.crt: %.400v", err)
 	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, jetstream.ErrJetStreamNotEnabled), errors.Is(err, jetstream.ErrJetStreamNotEnabledForAccount):
 		return stream.Problemf(stream.Unreachable, "JetStream does not answer: check that the server and the account have it enabled")
+	case refused && noRoom.MatchString(refusal.Description):
+		return stream.Problemf(stream.StreamFull, "JetStream has no room (%.200s): raise the limit of the stream, account or server, or remove messages", refusal.Description)
+	case refused:
+		return fmt.Errorf("JetStream answers: %.400s (error %d)", refusal.Description, refusal.ErrorCode)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the NATS server does not answer: %w", err)
 	}

@@ -1,6 +1,7 @@
 package natsstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -32,6 +33,10 @@ type state struct {
 	stream   *jetstream.StreamInfo
 	consumer *jetstream.ConsumerInfo
 }
+
+func (s state) lag() int64 { return int64(s.consumer.NumPending) + int64(s.consumer.NumAckPending) }
+
+func (s state) leader() string { return cmp.Or(s.consumer.Cluster, new(jetstream.ClusterInfo)).Leader }
 
 // describe returns the stream's part of the state even if the consumer is missing.
 func (c *consumer) describe(ctx context.Context) (s state, err error) {
@@ -65,9 +70,12 @@ func (c *consumer) ensure(ctx context.Context) (state, error) {
 		if limit := s.stream.Config.ConsumerLimits.MaxAckPending; limit > 0 {
 			config.MaxAckPending = min(limit, maxAckPending)
 		}
-		// A work queue can only be read from its beginning.
-		if c.source.InitialOffset != stream.Earliest && s.stream.Config.Retention != jetstream.WorkQueuePolicy {
+		switch {
+		case c.source.InitialOffset == stream.Earliest:
+		case s.stream.Config.Retention != jetstream.WorkQueuePolicy:
 			config.DeliverPolicy = jetstream.DeliverNewPolicy
+		case s.stream.State.Msgs > 0:
+			return s, stream.Problemf(stream.Unsupported, "the stream %s is a work queue, whose messages cannot be skipped: set initialOffset: earliest", c.source.Stream)
 		}
 		return c.save(ctx, &config)
 	}

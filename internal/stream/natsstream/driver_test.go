@@ -1,6 +1,7 @@
 package natsstream
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -35,17 +36,22 @@ func newFixture(t *testing.T, config jetstream.StreamConfig) *fixture {
 			Publish: &server.SubjectPermission{Allow: publish}, Subscribe: &server.SubjectPermission{Allow: []string{"_INBOX.>"}},
 		}}
 	}
-	s, err := server.NewServer(&server.Options{
-		Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: t.TempDir(), NoSigs: true, MaxPayload: 4 << 20, NoAuthUser: "admin",
+	return startFixture(t, config, &server.Options{
+		MaxPayload: 4 << 20, NoAuthUser: "admin",
 		Users: []*server.User{{Username: "admin", Password: "sesame"}, user("sink", "orders.new"), user("source",
 			"$JS.API.STREAM.INFO.ORDERS", "$JS.API.CONSUMER.INFO.ORDERS.billing", "$JS.API.CONSUMER.CREATE.ORDERS.billing",
 			"$JS.API.CONSUMER.CREATE.ORDERS.billing.>", "$JS.API.CONSUMER.MSG.NEXT.ORDERS.billing", "$JS.ACK.ORDERS.billing.>", "$JS.ACK.*.*.ORDERS.billing.>")},
 	})
+}
+
+func startFixture(t *testing.T, config jetstream.StreamConfig, o *server.Options, login ...nats.Option) *fixture {
+	o.Host, o.Port, o.JetStream, o.StoreDir, o.NoSigs, o.AuthTimeout, o.TLSTimeout = "127.0.0.1", -1, true, t.TempDir(), true, 60, 60
+	s, err := server.NewServer(o)
 	must(t, err)
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
 	await.For(t, "the server", func() bool { return s.ReadyForConnections(time.Second) })
-	nc, err := nats.Connect(s.ClientURL(), nats.Timeout(time.Minute))
+	nc, err := nats.Connect(s.ClientURL(), append(login, nats.Timeout(time.Minute))...)
 	must(t, err)
 	t.Cleanup(nc.Close)
 	f := &fixture{t: t, source: stream.Source{Endpoint: stream.Endpoint{Namespace: "shop", Name: "orders", URL: s.ClientURL()}, Stream: "ORDERS", ConsumerGroup: "billing"}}
@@ -175,7 +181,7 @@ func TestRefusalsHaveReasons(t *testing.T) {
 	_, err := f.js.Conn().Request("$JS.API.CONSUMER.MSG.NEXT.ORDERS.billing", nil, time.Minute)
 	must(t, err)
 	_, err = r.Read(t.Context())
-	drivertest.WantReason(t, err, stream.Connecting) // "b" must not overtake "a"
+	drivertest.WantReason(t, err, stream.GroupInUse) // "b" must not overtake "a"
 	f.source.Name = "second"
 	f.refused(f.as("source"), stream.GroupInUse)
 
@@ -205,5 +211,60 @@ func TestASinkWritesEachIdempotencyKeyOnce(t *testing.T) {
 		if err := w.Write(t.Context(), drivertest.Event(strings.Repeat("x", size)), "c"); !errors.Is(err, driver.ErrRejected) {
 			t.Errorf("%d bytes: got %v", size, err)
 		}
+	}
+}
+
+func TestAClientThatTakesEveryMessageIsNoticed(t *testing.T) {
+	f := newFixture(t, jetstream.StreamConfig{})
+	r := f.open()
+	f.publish("orders.new", "a")
+	m, err := f.js.Conn().Request("$JS.API.CONSUMER.MSG.NEXT.ORDERS.billing", nil, time.Minute)
+	must(t, err)
+	must(t, m.AckSync(nats.AckWait(time.Minute)))
+	drivertest.WantProgress(t, r, 0, 0)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err = r.Read(ctx)
+	drivertest.WantReason(t, err, stream.GroupInUse)
+}
+
+func TestAWorkQueuesOldMessagesAreReadOnlyOnRequest(t *testing.T) {
+	f := newFixture(t, jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy})
+	f.publish("orders.new", "old")
+	f.refused(f.as("source"), stream.Unsupported)
+	f.source.InitialOffset = stream.Earliest
+	drivertest.Expect(t, f.open(), "old")
+}
+
+func TestAskingForTheLagMakesNoConsumer(t *testing.T) {
+	f := newFixture(t, jetstream.StreamConfig{})
+	if _, err := (Driver{}).Lag(t.Context(), &f.source, f.as("source")); !errors.Is(err, jetstream.ErrConsumerNotFound) {
+		t.Errorf("got %v", err)
+	}
+	f.open().Close()
+	f.publish("orders.new", "a", "b")
+	await.For(t, "a lag of 2", func() bool {
+		lag, err := Driver{}.Lag(t.Context(), &f.source, f.as("source"))
+		return err == nil && lag == 2
+	})
+}
+
+func TestAFullStreamIsNamed(t *testing.T) {
+	for name, config := range map[string]jetstream.StreamConfig{
+		"messages": {MaxMsgs: 1}, "bytes": {MaxBytes: 1100}, "subject": {MaxMsgsPerSubject: 1, DiscardNewPerSubject: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config.Discard = jetstream.DiscardNew
+			f := newFixture(t, config)
+			f.publish("orders.new", strings.Repeat("x", 1000))
+			w, err := Driver{}.OpenWriter(t.Context(), &stream.Sink{Endpoint: f.source.Endpoint, Subject: "orders.new"}, f.as("sink"))
+			must(t, err)
+			defer w.Close()
+			drivertest.WantReason(t, w.Write(t.Context(), drivertest.Event("a"), "a"), stream.StreamFull)
+			must(t, f.orders.Purge(t.Context()))
+			r := f.open()
+			must(t, w.Write(t.Context(), drivertest.Event("a"), "a"))
+			drivertest.Expect(t, r, "a")
+		})
 	}
 }

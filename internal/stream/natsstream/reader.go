@@ -3,12 +3,14 @@ package natsstream
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -28,12 +30,16 @@ const (
 	recoveryPause = 250 * time.Millisecond
 )
 
+// errMissed means that the consumer has made deliveries that this reader did not get.
+var errMissed = errors.New("deliveries are missing")
+
 type reader struct {
 	*consumer
 	access      driver.Access
 	opened      state
 	eventSource string
 	acked       chan struct{} // wakes a Read that waits at maxUnackedBytes
+	sent        atomic.Uint64 // the last consumer sequence that Check saw on the server
 
 	// Only Read uses these fields.
 	puller    *puller
@@ -79,10 +85,24 @@ func (Driver) OpenReader(ctx context.Context, s *stream.Source, a driver.Access)
 	return r, nil
 }
 
+// Lag implements driver.Driver.
+func (Driver) Lag(ctx context.Context, s *stream.Source, a driver.Access) (int64, error) {
+	c, err := connect(ctx, &s.Endpoint, a)
+	if err != nil {
+		return 0, err
+	}
+	defer c.nc.Close()
+	state, err := (&consumer{c, s}).describe(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return state.lag(), nil
+}
+
 func (r *reader) Read(ctx context.Context) (driver.Batch, error) {
 	if !r.recovered {
 		if err := r.recoverUnacked(ctx); err != nil {
-			return driver.Batch{}, r.explain(err)
+			return driver.Batch{}, r.explainRead(ctx, err)
 		}
 		r.recovered = true
 	}
@@ -92,16 +112,32 @@ func (r *reader) Read(ctx context.Context) (driver.Batch, error) {
 		}
 		r.memory.Release()
 		err := r.awaitRoom(ctx)
+		sent, asked := r.sent.Load(), time.Now()
 		if err == nil {
 			err = r.puller.ask(r.pullSize(), batchBytes)
 		}
 		for more := true; more && err == nil; more = len(r.puller.arrived) > 0 {
 			_, err = r.receive(ctx)
 		}
+		if err == nil && r.received < sent && r.puller.left == 0 && time.Since(asked) >= pullExpiry {
+			err = errMissed // receive sees no gap if another program takes every message
+		}
 		if err != nil {
-			return driver.Batch{}, r.explain(err)
+			return driver.Batch{}, r.explainRead(ctx, err)
 		}
 	}
+}
+
+// explainRead blames missed deliveries on another program, unless the consumer has got a new leader, which can lose deliveries too.
+func (r *reader) explainRead(ctx context.Context, err error) error {
+	if !errors.Is(err, errMissed) {
+		return r.explain(err)
+	}
+	if s, err := r.describe(ctx); err != nil || s.leader() != r.opened.leader() {
+		return r.reopen("has lost deliveries")
+	}
+	return stream.Problemf(stream.GroupInUse, "another program takes messages from the consumer %s, and the flow never gets the messages that it acks: "+
+		"give that program its own consumer", r.source.Group())
 }
 
 func (r *reader) pullSize() int {
@@ -175,7 +211,10 @@ func (r *reader) receive(ctx context.Context) (*delivery, error) {
 	at, held := r.find(d.sequence)
 	if r.received++; meta.Sequence.Consumer != r.received || !held && d.sequence <= r.returned {
 		r.stray = m.Reply // not in r.unacked, where Commit could ack it
-		return nil, r.reopen("has delivered out of order, or to another program")
+		if meta.Sequence.Consumer > r.received {
+			return nil, errMissed
+		}
+		return nil, r.reopen("has delivered out of order")
 	}
 	if held {
 		return nil, nil
@@ -261,7 +300,8 @@ func (r *reader) Check(ctx context.Context) (driver.Progress, error) {
 	if err != nil {
 		return driver.Progress{}, r.explain(err)
 	}
-	progress := driver.Progress{Lag: int64(s.consumer.NumPending) + int64(s.consumer.NumAckPending), Subjects: r.source.Subjects}
+	r.sent.Store(s.consumer.Delivered.Consumer)
+	progress := driver.Progress{Lag: s.lag(), Subjects: r.source.Subjects}
 	if len(progress.Subjects) == 0 {
 		progress.Subjects = s.stream.Config.Subjects
 	}

@@ -11,12 +11,17 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/drivertest"
 )
 
 // sourcedFlow returns an ordered Sequence with one step. source and sink are the fields of their specs, or "" for none.
@@ -186,6 +191,60 @@ func TestKillsLoseAndReorderNoRecordOfASource(t *testing.T) {
 		step.compare(t, "at the step", input)
 		output.compare(t, "behind the sink", input)
 	})
+}
+
+// Each kill hits the dispatcher that reads. It starts again only when the other dispatcher has taken over.
+func TestASecondDispatcherTakesOverASource(t *testing.T) {
+	const kills, each = 4, 3000
+	eachUserServer(t, func(t *testing.T, newServer func() userServer) {
+		server, input, step, output := newServer(), newSightings(), newSightings(), newSightings()
+		source, sink := server.specs()
+		// The small backlog keeps the source from reading all records before the kill.
+		yaml := strings.Replace(sourcedFlow(source, step.serve(t, 20*time.Millisecond, true), sink), "PerKey", "PerKey, maxBacklog: 500", 1) + fmt.Sprintf(`---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {backend: nats, nats: "url: nats://%s", claim-check: "store: file://%s"}}
+`, brokertest.Start(t).Address, t.TempDir())
+		key := filepath.Join(t.TempDir(), "key")
+		drivertest.Must(t, os.WriteFile(key, []byte(strings.Repeat("key", 14)+"A"), 0o600))
+		both := []*installation{install(t, yaml, ""), install(t, yaml, "")}
+		for _, d := range both {
+			d.args = []string{"--key", key}
+			d.start(t)
+		}
+		for i := range kills {
+			d := awaitReader(t, both)
+			server.produce(i*each, (i+1)*each)
+			lag := awaitLag(t, server, each*3/4)
+			d.kill()
+			t.Logf("kill %d, at a lag of %d", i+1, lag)
+			awaitReader(t, both)
+			d.start(t)
+		}
+		awaitLag(t, server, 0)
+		server.follow(false, input.see)
+		server.follow(true, output.see)
+		input.await(t, 0, kills*each)
+		output.await(t, 0, kills*each)
+		step.compare(t, "at the step", input)
+		output.compare(t, "behind the sink", input)
+	})
+}
+
+// awaitReader returns the dispatcher that reads the source.
+func awaitReader(t *testing.T, all []*installation) (reader *installation) {
+	await.For(t, "a dispatcher to read", func() bool {
+		time.Sleep(200 * time.Millisecond)
+		for _, reader = range all {
+			if reader.cmd == nil {
+				continue
+			}
+			steps, _ := (&adminapi.Client{URL: "http://" + reader.admin, HTTP: http.DefaultClient}).Flows(t.Context(), adminapi.Choice{Channel: "orders-kn-source"})
+			if len(steps) > 0 && steps[0].Stream != nil && steps[0].Stream.Ready() {
+				return true
+			}
+		}
+		return false
+	})
+	return reader
 }
 
 func TestASourcesBacklogTakesNoMemory(t *testing.T) {

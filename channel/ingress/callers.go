@@ -80,6 +80,8 @@ func (x *exchange) wishForAnswer() (w wish, err error) {
 		r.text = "a web page gets an answer only if it, or its proxy, calls this address by IP address or as localhost"
 	case x.channel.Broker:
 		r.text = "a Broker gives no answer: post to a Sequence for that"
+	case len(x.channel.Subscriptions) == 1 && x.channel.Subscriptions[0].Sink != nil:
+		r.text = "a SidestepSink gives no answer"
 	case x.channel.NoAnswers:
 		r.text = "the channel gives no answers: its owner can set answers: true in its spec"
 	case !x.channel.Answers():

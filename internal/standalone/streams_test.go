@@ -83,9 +83,25 @@ func TestDocumentedSourceFeedsASink(t *testing.T) {
 		t.Errorf("a post to the source got %d", status)
 	}
 
+	admin := &adminapi.Client{URL: r.admin, HTTP: client}
+	check(js.DeleteStream(t.Context(), "BILLS"))
+	r.post("/default/bills-kn-sink", "2")
+	await.For(t, "a run to say why its sink waits", func() bool {
+		runs, _ := admin.Runs(t.Context(), adminapi.Choice{ID: "2"}, false)
+		return len(runs) == 1 && strings.Contains(runs[0].Because, "no stream stores")
+	})
+	_, err = admin.Pause(t.Context(), adminapi.Choice{Namespace: "default", Channel: "orders-kn-source"})
+	check(err)
+	await.For(t, "a paused source's lag", func() bool {
+		_, err = js.Publish(t.Context(), "orders.lamp", nil)
+		check(err)
+		steps, _ := admin.Flows(t.Context(), adminapi.Choice{Channel: "orders-kn-source"})
+		return len(steps) == 1 && steps[0].Stream != nil && steps[0].Stream.Lag != nil && *steps[0].Stream.Lag > 0
+	})
+
 	s.write("billing.yaml", strings.Replace(file, "initialOffset: earliest", "consumerGroup: other", 1))
 	await.For(t, "another group to be refused", func() bool {
-		steps, err := (&adminapi.Client{URL: r.admin, HTTP: client}).Flows(t.Context(), adminapi.Choice{Channel: "orders-kn-source"})
+		steps, err := admin.Flows(t.Context(), adminapi.Choice{Channel: "orders-kn-source"})
 		return err == nil && steps[0].Stream != nil && strings.Contains(steps[0].EditRefused, "consumerGroup cannot change")
 	})
 }

@@ -158,7 +158,11 @@ func (ix *index) find(r sequence.Ref, namespace string) referent {
 		}
 		return p
 	}
-	return referent{why: ix.undeclared(objectKey{r.Kind, namespace, r.Name}, "use uri")}
+	alternative := "correct the name" // a source's sink and a Subscription's channel take no uri
+	if r.Kind == serviceKind {
+		alternative = "use uri"
+	}
+	return referent{why: ix.undeclared(objectKey{r.Kind, namespace, r.Name}, alternative)}
 }
 
 func (ix *index) undeclared(key objectKey, alternative string) *unresolved {

@@ -240,6 +240,10 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	if l.InJoin {
 		s.Printf("\nIt is of a Parallel's branch. %s\n", inJoinNote)
 	}
+	if isSource(l.Subscription) {
+		s.Printf("\nA redrive cannot help: correct the record, and produce it again.\n")
+		return
+	}
 	s.Printf("\n%s\n", s.Dim("Send it again:  "+a.redriveHint(l.ID, l.StepRemoved)))
 	if l.State != nil {
 		s.Printf("%s\n", s.Dim("After an edit:  "+a.next("dead redrive --newest --id "+words(l.ID))))

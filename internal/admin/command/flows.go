@@ -209,11 +209,11 @@ func (a *app) printAddressAndReadiness(steps []flowStep) {
 func (a *app) printStream(step *adminapi.Step) {
 	s, status := a.screen, cmp.Or(step.Stream, new(stream.Status))
 	switch {
-	case step.Kind != stream.SourceKind:
+	case step.Kind != stream.SourceKind, step.Paused: // during a pause, the status may be of a dispatcher that has never read
 	case step.Stream != nil:
 		flow, _ := adminapi.FlowOf(step.Reply)
 		s.Printf("    has passed %s to %s\n", plural(status.Records, "record", "records"), terminal.Text(cmp.Or(flow, step.Reply, "its flow")))
-	case !step.Paused && !step.Removed:
+	case !step.Removed:
 		s.Printf("    no dispatcher reads it now\n")
 	}
 	if p := status.Problem; p.Reason != "" {

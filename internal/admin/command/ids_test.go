@@ -31,3 +31,19 @@ func TestALastColumnWithoutRoomGoesBelowItsRow(t *testing.T) {
 		}
 	}
 }
+
+func TestAnInvalidRecordGetsNoAdviceToRedrive(t *testing.T) {
+	t.Parallel()
+	for subscription, want := range map[string]bool{"shop/orders-kn-source": false, "shop/bills-kn-sink": true} {
+		f := &Fleet{Dispatchers: []Dispatcher{served(t, "a", map[string][]any{
+			adminapi.FlowsPath: {}, adminapi.EventsPath: {}, adminapi.AttemptsPath: {}, adminapi.JoinsPath: {},
+			adminapi.RunsPath:        {map[string]any{"id": "7", "subscription": subscription, "reason": adminapi.AsDeadLetter, "event": map[string]string{"id": "7"}}},
+			adminapi.DeadLettersPath: {map[string]string{"id": "7", "subscription": subscription}},
+		})}}
+		for _, args := range [][]string{{"dead", "show", "7"}, {"why", "7"}} {
+			if out, errs, _ := run(t, "kubectl-sidestep", f, args...); strings.Contains(out, "dead redrive") != want {
+				t.Errorf("%s at %s: %s%s", args, subscription, out, errs)
+			}
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
+	"github.com/sidestep-dev/sidestep/sequence"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -225,7 +226,7 @@ func (a *app) command(n *adminapi.Now) string {
 		where = words(n.Flow)
 	}
 	switch {
-	case n.Letter != "" && !n.Covered:
+	case n.Letter != "" && !n.Covered && !isSource(n.Subscription):
 		return a.redriveHint(n.Letter, n.StepRemoved)
 	case n.Wait != "":
 		return a.next("joins release " + where + " --id " + words(n.Wait))
@@ -233,6 +234,11 @@ func (a *app) command(n *adminapi.Now) string {
 		return a.next("resume " + where)
 	}
 	return ""
+}
+
+// isSource reports whether a subscription is a source's. Its dead letters are invalid records, which a redrive cannot mend.
+func isSource(subscription string) bool {
+	return strings.HasSuffix(subscription, sequence.SourceChannel(""))
 }
 
 // redriveHint returns the command that sends one dead letter again.

@@ -69,8 +69,12 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		}
 	}
 	adminapi.WithAttempts(all, attempts)
+	streams := o.Dispatcher.StreamStatus()
 	for i := range all {
 		r := &all[i]
+		if r.Reason == adminapi.ForTurn && stored[i].Step.Sink != nil {
+			r.Because = cmp.Or(r.Because, streams[r.Channel].Problem.Message)
+		}
 		if (r.Reason == adminapi.ForTurn && r.Because == "" || r.Reason == adminapi.ForLimit) && adminapi.LacksPod(o.Servers(stored[i].Step.Subscription)) {
 			r.Because = adminapi.NoReadyPod
 		}

@@ -21,15 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-const (
-	// adminLinks bounds the connections to one broker for short requests.
-	adminLinks = 4
-	// linkAge is how long a connection may be idle and still be used again: brokers close idle
-	// ones after 10 minutes.
-	linkAge = 4 * time.Minute
-	// TopicsPerRequest bounds the topics in one administrative request.
-	TopicsPerRequest = 500
-)
+// TopicsPerRequest bounds the topics in one administrative request.
+const TopicsPerRequest = 500
 
 // usedRequests lists the request types that kafka-go encodes for us. Types that this package encodes itself are in rawRequests.
 var usedRequests = map[protocol.ApiKey]bool{
@@ -64,21 +57,6 @@ type Cluster struct {
 	controller   int32
 	leaders      map[string][]int32 // by topic, the broker ID of each partition's leader, or -1
 	coordinators map[string]int32
-}
-
-// Broker is one broker of the cluster, with our connections to it.
-type Broker struct {
-	presence
-
-	c       *Cluster
-	id      int32
-	address string
-	slots   chan struct{}
-	idle    chan *link
-
-	once     sync.Once
-	producer *producer
-	fetcher  *Fetcher
 }
 
 // Options say how to reach a cluster. Dial and Timeout are required.
@@ -116,80 +94,6 @@ func New(life context.Context, o *Options, group *Goroutines) (*Cluster, error) 
 	c.lookups = Batcher[*topicLookup]{Lanes: 1, Most: TopicsPerRequest, Run: c.lookUp, Goroutines: group}
 	c.offsets = Batcher[*offsetLookup]{Lanes: 2, Most: 4 * TopicsPerRequest, Run: c.askOffsets, Goroutines: group}
 	return c, nil
-}
-
-func (c *Cluster) newBroker(id int32, address string) *Broker {
-	return &Broker{
-		c: c, id: id, address: address,
-		slots: make(chan struct{}, adminLinks), idle: make(chan *link, adminLinks),
-	}
-}
-
-// Call sends one short request, and returns the answer.
-func (b *Broker) Call(ctx context.Context, msg protocol.Message) (protocol.Message, error) {
-	var answer protocol.Message
-	err := b.withLink(ctx, func(ctx context.Context, l *link) (err error) {
-		answer, err = l.roundTrip(ctx, msg)
-		return err
-	})
-	return answer, err
-}
-
-// withLink calls do() with a pooled connection. If do() fails on a reused connection, which the broker may have closed, withLink
-// retries on another connection. The function must therefore be safe to repeat.
-func (b *Broker) withLink(ctx context.Context, do func(context.Context, *link) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, b.c.timeout, fmt.Errorf("no answer within %v", b.c.timeout))
-	defer cancel()
-	defer context.AfterFunc(b.c.life, cancel)()
-	select {
-	case b.slots <- struct{}{}:
-		defer func() { <-b.slots }()
-	case <-ctx.Done():
-		return ContextError(ctx)
-	}
-	for {
-		l, fresh, err := b.link(ctx)
-		if err != nil {
-			return err
-		}
-		if err = do(ctx, l); err == nil {
-			b.silent.Store(nil)
-			b.idle <- l // never blocks: idle has the same capacity as slots
-			return nil
-		}
-		l.close()
-		if fresh || ctx.Err() != nil {
-			return err
-		}
-	}
-}
-
-func (b *Broker) link(ctx context.Context) (l *link, fresh bool, err error) {
-	for {
-		select {
-		case l := <-b.idle:
-			if !l.stale() {
-				return l, false, nil
-			}
-			l.close()
-			continue
-		default:
-		}
-		l, err := b.c.dialer.connect(ctx, b.address)
-		return l, true, err
-	}
-}
-
-// closeIdle closes the connections that nobody uses.
-func (b *Broker) closeIdle() {
-	for {
-		select {
-		case l := <-b.idle:
-			l.close()
-		default:
-			return
-		}
-	}
 }
 
 // AskAny sends msg to one broker after another until one responds.
@@ -488,16 +392,4 @@ func (c *Cluster) Close() {
 		b.services().producer.close()
 		b.closeIdle()
 	}
-}
-
-// Fetcher returns the fetcher that reads the partitions which this broker leads.
-func (b *Broker) Fetcher() *Fetcher { return b.services().fetcher }
-
-// services creates b's producer and fetcher on first use, and returns b.
-func (b *Broker) services() *Broker {
-	b.once.Do(func() {
-		b.producer = &producer{b: b, timeout: b.c.timeout}
-		b.fetcher = newFetcher(b)
-	})
-	return b
 }

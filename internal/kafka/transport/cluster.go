@@ -71,6 +71,8 @@ type Options struct {
 	// TLSConfig and SASL are the alternatives to TLS and Login for credentials that are in memory.
 	TLSConfig *tls.Config
 	SASL      sasl.Mechanism
+	// Untrusted is for a tenant's brokers. It checks their answers, and allows only the requests in checkedAnswers.
+	Untrusted bool
 }
 
 // New returns a Cluster. It checks that the files named in o are readable, but does not connect yet. The Cluster's goroutines run

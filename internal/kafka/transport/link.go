@@ -37,6 +37,7 @@ type link struct {
 	versions    map[protocol.ApiKey]int16
 	rawVersions map[int16]int16 // the broker's highest version of each request in rawRequests
 	client      string
+	untrusted   bool
 	last        int32 // correlation id
 	used        time.Time
 	until       time.Time // when to reconnect before the SASL session expires; zero if it never does
@@ -51,10 +52,12 @@ type dialer struct {
 	sasl    func() (sasl.Mechanism, error) // nil without SASL
 	client  string
 	timeout time.Duration
+
+	untrusted bool
 }
 
 func newDialer(o *Options) (*dialer, error) {
-	d := &dialer{dial: o.Dial, client: "sidestep", timeout: o.Timeout}
+	d := &dialer{dial: o.Dial, client: "sidestep", timeout: o.Timeout, untrusted: o.Untrusted}
 	if c := o.TLSConfig; c != nil {
 		d.tls = func() (*tls.Config, error) { return c.Clone(), nil }
 	}
@@ -88,7 +91,7 @@ func (d *dialer) connect(ctx context.Context, address string) (*link, error) {
 		if tcp, ok := conn.(*net.TCPConn); ok {
 			_ = tcp.SetLinger(0) // discard unsent records on close, or they could be stored after newer records when a cut network heals
 		}
-		l := &link{conn: conn, client: d.client, used: time.Now()}
+		l := &link{conn: conn, client: d.client, untrusted: d.untrusted, used: time.Now()}
 		if err = l.open(ctx, d, address); err == nil {
 			return l, nil
 		}
@@ -224,10 +227,17 @@ func (l *link) roundTrip(ctx context.Context, msg protocol.Message) (protocol.Me
 		return nil, l.failed(ctx, err)
 	}
 	// kafka-go would read the greeting of another kind of server as lengths, and allocate gigabytes.
-	if _, err := l.awaitAnswer(ctx); err != nil {
+	size, err := l.awaitAnswer(ctx)
+	if err != nil {
 		return nil, err
 	}
-	_, answer, err := protocol.ReadResponse(l.r, msg.ApiKey(), version)
+	var from io.Reader = l.r
+	if l.untrusted {
+		if from, err = readChecked(from, size, msg.ApiKey(), version); err != nil {
+			return nil, l.failed(ctx, err)
+		}
+	}
+	_, answer, err := protocol.ReadResponse(from, msg.ApiKey(), version)
 	if err != nil {
 		return nil, l.failed(ctx, err)
 	}

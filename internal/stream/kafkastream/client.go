@@ -41,7 +41,7 @@ type client struct {
 
 func newClient(e *stream.Endpoint, a driver.Access, right string) (*client, error) {
 	o := &transport.Options{
-		Brokers: e.BootstrapServers, Timeout: requestTimeout,
+		Brokers: e.BootstrapServers, Timeout: requestTimeout, Untrusted: true,
 		Dial: func(ctx context.Context, _, server string) (net.Conn, error) { return access.Dial(ctx, a, server) },
 	}
 	err := setLogin(o, a.Secret)

@@ -300,3 +300,19 @@ func TestAskingForTheLagCommitsNothing(t *testing.T) {
 		t.Errorf("got %d, %v", lag, err)
 	}
 }
+
+// overlongMetadata claims a million brokers, and has none.
+type overlongMetadata struct{ kmsg.Response }
+
+func (overlongMetadata) AppendTo(b []byte) []byte { return append(b, 0, 0, 0, 0, 0, 0x10, 0, 0) }
+
+func TestALengthBeyondTheAnswerIsRefused(t *testing.T) {
+	f := newFixture(t, 0, kfake.NumBrokers(1))
+	f.fake.ControlKey(int16(kmsg.Metadata), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		f.fake.KeepControl()
+		return overlongMetadata{request.ResponseKind()}, nil, true
+	})
+	if _, err := (Driver{}).OpenReader(t.Context(), &f.source, drivertest.Access(t, nil)); !strings.Contains(fmt.Sprint(err), "answer to Metadata is malformed") {
+		t.Errorf("got %v", err)
+	}
+}

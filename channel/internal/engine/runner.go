@@ -182,6 +182,9 @@ func (r *runner) subscribe() (err error) {
 	}
 	if r.order != nil && !r.sideLog {
 		o.Affinity = &r.order.affinity
+		// Fetch ahead, so that a free slot need not wait for the backend. An ordered log has one reader, so no other process could
+		// have used these records.
+		o.Window += o.Window / 2
 	}
 	r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, o)
 	if err != nil {

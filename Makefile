@@ -184,26 +184,26 @@ lint-cluster: ## the same for what tests on a cluster need, which is as large as
 fuzz: ## run each fuzz test for FUZZTIME (10s)
 	@hack/fuzz $(FUZZTIME)
 
-bench-hop: ## compare hops and throughput side by side (about 10 minutes); writes hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./hop -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+bench-hop: ## compare hops and throughput side by side (about 10 minutes)
+	$(GO) -C hack/bench run ./hop -rounds $(ROUNDS)
 
-bench-disk: ## measure what syncs cost, also on a slow disk, and beside AGAINST=COMMIT if that is set (45 s a round; needs strace); writes hack/bench/RESULTS.md
+bench-disk: ## measure what syncs cost, also on a slow disk, and beside AGAINST=COMMIT if that is set (45 s a round; needs strace)
 	$(if $(AGAINST),hack/build-commit $(AGAINST) ./cmd/dispatcher bin/dispatcher-before)
-	$(GO) -C hack/bench run ./hop -disk $(if $(AGAINST),-against $(CURDIR)/bin/dispatcher-before) -rounds $(FEW_ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+	$(GO) -C hack/bench run ./hop -disk $(if $(AGAINST),-against $(CURDIR)/bin/dispatcher-before) -rounds $(FEW_ROUNDS)
 
-bench-tails: ## measure the slowest events, at a fixed rate and in bursts (90 s a round); writes hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./hop -tails -rounds $(FEW_ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+bench-tails: ## measure the slowest events, at a fixed rate and in bursts (90 s a round)
+	$(GO) -C hack/bench run ./hop -tails -rounds $(FEW_ROUNDS)
 
 .PHONY: bench-order
 bench-order: ## measure flows that are ordered by key, also beside AGAINST=COMMIT if that is set (7 minutes a round)
 	$(if $(AGAINST),hack/build-commit $(AGAINST) ./cmd/dispatcher bin/dispatcher-before)
 	$(GO) -C hack/bench run ./hop -order $(if $(AGAINST),-against $(CURDIR)/bin/dispatcher-before) -rounds $(FEW_ROUNDS) $(BENCHFLAGS)
 
-bench-broker: ## compare Brokers with Sequences and channels, side by side (about 10 minutes); writes hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./hop -broker -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+bench-broker: ## compare Brokers with Sequences and channels, side by side (about 10 minutes)
+	$(GO) -C hack/bench run ./hop -broker -rounds $(ROUNDS)
 
-bench-cascade: ## compare a cascade of Triggers with that of Knative's own Broker, on hack/cluster with Sidestep installed (about 3 minutes); writes hack/bench/RESULTS.md
-	CGO_ENABLED=0 $(GO) -C hack/bench run ./cascade -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+bench-cascade: ## compare a cascade of Triggers with that of Knative's own Broker, on hack/cluster with Sidestep installed (about 3 minutes)
+	CGO_ENABLED=0 $(GO) -C hack/bench run ./cascade -rounds $(ROUNDS)
 
 bench-against: ## compare hops and throughput with those of another commit: AGAINST=COMMIT (about 5 minutes)
 	@test -n "$(AGAINST)" || { echo "say which commit to compare with: make bench-against AGAINST=COMMIT"; exit 2; }
@@ -212,18 +212,18 @@ bench-against: ## compare hops and throughput with those of another commit: AGAI
 
 bench-colocate: ## compare a chain within a pod with its yardsticks, side by side, and payloads there (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./hop -colocate -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./payload -colocate -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+	$(GO) -C hack/bench run ./payload -colocate -rounds $(ROUNDS)
 
 bench-scale: ## measure 5,000 channels in one process, and 20,000 quiet Sequences (about 8 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./scale -write $(CURDIR)/hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./scale -quiet -write $(CURDIR)/hack/bench/RESULTS.md
+	$(GO) -C hack/bench run ./scale -quiet
 
 bench-scale-brokers: ## measure 5,000 channels in one process, and in three that share them, on NATS and on Kafka (about 25 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./scale -backend nats -replicas 1,3 -write $(CURDIR)/hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./scale -backend kafka -replicas 1,3 -write $(CURDIR)/hack/bench/RESULTS.md
 
-bench-payload: ## compare how payloads up to 512 MiB travel (about 30 minutes); writes hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./payload -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
+bench-payload: ## compare how payloads up to 512 MiB travel (about 30 minutes)
+	$(GO) -C hack/bench run ./payload -rounds $(ROUNDS)
 
 bench-failover: ## kill one of three processes that share 20,000 logs on a broker (about 10 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./failover -write $(CURDIR)/hack/bench/RESULTS.md
@@ -238,8 +238,8 @@ bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and
 bench-replicas: ## measure whether events wait while a pod is free, on hack/cluster with Sidestep (about 15 minutes)
 	CGO_ENABLED=0 $(GO) -C hack/bench run ./replicas $(BENCHFLAGS)
 
-bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes); writes hack/bench/RESULTS.md
-	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
+bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes)
+	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 $(BENCHFLAGS)
 
 bench-history: ## time the queries of history among RUNS=10000000 runs, on DB=SQLite or PostgreSQL (about 5 minutes, and 7 GiB in TMPDIR)
 	SIDESTEP_RUNS=$(or $(RUNS),10000000) $(GO) test -vet=off -timeout 0 -run '^$$' -bench 'AmongMany/$(or $(DB),SQLite)' -benchtime 1x ./internal/history/historydb/

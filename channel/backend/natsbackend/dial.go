@@ -39,7 +39,7 @@ func (d *dialer) InProcessConn() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &wire{Conn: c, records: d.records}, nil
+	return &wire{Conn: newSendBuffer(c), records: d.records}, nil
 }
 
 // SkipTLSHandshake tells the client library to skip the TLS handshake, because Dial has already done it.

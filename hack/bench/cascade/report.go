@@ -11,7 +11,7 @@ const sectionName = "bench-cascade"
 
 func (r *results) report(on string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "`make bench-cascade` writes this section. Do not edit it.\n\n"+
+	fmt.Fprintf(&b, "Measured by `make bench-cascade`.\n\n"+
 		"Five Triggers that follow one another, on the cluster of `hack/cluster`: events of 1 KiB, one at a time, with default settings. "+
 		"The steps are one pod. A *hop* is the time\nfrom one step's handler to that of the next. InMemoryChannel keeps nothing; Sidestep has stored the event before it answers 202.\n\n"+
 		"| | MTChannelBasedBroker on InMemoryChannel | Sidestep | ratio |\n|---|---:|---:|---:|\n")

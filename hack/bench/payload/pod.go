@@ -11,7 +11,7 @@ import (
 // podSection is the part of the document that -colocate writes.
 const podSection = "bench-colocate-payload"
 
-const podMethod = "`make bench-colocate` writes this section. Do not edit it.\n\n" +
+const podMethod = "Measured by `make bench-colocate`.\n\n" +
 	`The first step answers with a payload of each size, which the sidecar passes on as it comes, or a bare relay (a file in the pod's memory
 volume, net/http, nothing checked) takes in whole. By value: from just before that answer is written until the second step has read all of it. By reference: 32 more steps pass
 on the path that they get; a *hop* is the time from just before a step writes its answer until the next step's handler is entered. One payload at a time; memory is the

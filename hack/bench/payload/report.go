@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/stats"
 )
 
-const method = "`make bench-payload` writes this section. Do not edit it.\n\n" +
+const method = "Measured by `make bench-payload`.\n\n" +
 	`A payload of each size is posted and carried to a step that reads it: through a bare relay that copies it to a file and from there on
 (net/http, nothing checked, nothing hashed, nothing durable in the log), and through Sidestep (the released binary, standalone, default settings) with its
 payloads in files or on an S3 server (versitygw, over files, on the same machine). One payload at a time, from the beginning of the POST until the step has read

@@ -92,7 +92,9 @@ func TestServers_AreAStepsLocalPodsOrAddresses(t *testing.T) {
 	if all[0].Pods[1].Address != "box:2" || all[1].Pods[1].Host != "c,d" || all[0].Origins[0] == all[1].Origins[0] || all[1].Limited {
 		t.Errorf("got %+v", all)
 	}
-	if traps := set.Traps(); len(traps) != 1 || !strings.Contains(traps[0].Message, "containerConcurrency") {
+	// Both Services have the address box:1, so each LocalPod gets a warning too.
+	if traps := set.Traps(); len(traps) != 3 || !strings.Contains(traps[0].Message, "containerConcurrency") ||
+		strings.Count(traps.Error(), "has the same address") != 2 {
 		t.Errorf("the warnings are %v", traps)
 	}
 }

@@ -184,8 +184,8 @@ lint-cluster: ## the same for what tests on a cluster need, which is as large as
 fuzz: ## run each fuzz test for FUZZTIME (10s)
 	@hack/fuzz $(FUZZTIME)
 
-bench-hop: ## compare hops and throughput side by side (about 10 minutes)
-	$(GO) -C hack/bench run ./hop -rounds $(ROUNDS)
+bench-hop: ## compare hops and throughput side by side (about 10 minutes); writes hack/bench/RESULTS.md
+	$(GO) -C hack/bench run ./hop -rounds $(ROUNDS) -write $(CURDIR)/hack/bench/RESULTS.md
 
 bench-disk: ## measure what syncs cost, also on a slow disk, and beside AGAINST=COMMIT if that is set (45 s a round; needs strace)
 	$(if $(AGAINST),hack/build-commit $(AGAINST) ./cmd/dispatcher bin/dispatcher-before)

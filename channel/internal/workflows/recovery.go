@@ -49,6 +49,9 @@ func (w *activation) recover() engine.Outcome {
 	if err == nil {
 		err = w.chain.Read(w.Context(), r.take)
 	}
+	if err == nil && w.isRival(w.chain.LastRead()) { // another task has written to the call log since awaitRival looked
+		err = calllog.ErrOvertaken
+	}
 	if err == nil {
 		err = r.replayGathered()
 	}
@@ -86,18 +89,24 @@ func (w *activation) recover() engine.Outcome {
 
 // awaitRival waits while another task is executing the same run, that is, until the run's newest call log entry is old enough.
 func (w *activation) awaitRival() error {
-	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
-		holder, at, err := w.chain.Latest(w.Context())
-		// Equal holders mean that the other task had the same input record, or that both woke the run from its mailbox. That work has
-		// since been handed to us, so we take over at once, unless the run was taken from us before.
-		if err != nil || holder == w.chain.Holder && w.memory.losses == 0 || time.Since(at) >= timeout {
+		if latest, err := w.chain.Latest(w.Context()); err != nil || !w.isRival(latest) {
 			return err
 		}
 		if !pauses.Wait(w.Fetching()) {
 			return flow.ErrStopped
 		}
 	}
+}
+
+// isRival reports whether the author of the run's newest entry is a task that still executes the run.
+func (w *activation) isRival(latest calllog.Author) bool {
+	// Equal holders mean that the other task had the same input record, or that both woke the run from its mailbox. That work has since been
+	// handed to us, so we take over at once, unless the run was taken from us before.
+	if latest.Holder == w.chain.Holder && w.memory.losses == 0 {
+		return false
+	}
+	return time.Since(latest.At) < sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 }
 
 // replay holds the state of an activation while it replays its call log entries.

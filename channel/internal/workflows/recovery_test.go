@@ -2,6 +2,7 @@ package workflows_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -76,6 +77,55 @@ func TestRecovery_AStoredRunGetsTheAnswerThatItsStaleCopyHasTaken(t *testing.T) 
 		w.Sleep(time.Hour)
 		if inner, next := len(w.Called("http://s0")), len(w.Called("http://b")); inner != 1 || next != 1 {
 			t.Errorf("the inner flow has made %d calls, and the run %d after it", inner, next)
+		}
+	})
+}
+
+// copyingBackend stores a sleeping run three times, as two crashes can. It delays the first replay of the run.
+type copyingBackend struct {
+	*membackend.Backend
+	copied, called, replayed atomic.Bool
+	browsed                  atomic.Pointer[backend.Position]
+}
+
+func (b *copyingBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
+	err := b.Backend.Publish(ctx, log, r)
+	if err == nil && strings.Contains(log, "retry-later") && !b.copied.Swap(true) {
+		again := *r
+		again.Dedup = ""
+		err = errors.Join(b.Backend.Publish(ctx, log, &again), b.Backend.Publish(ctx, log, &again))
+	}
+	return err
+}
+
+func (b *copyingBackend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
+	if strings.HasSuffix(log, backend.CallLog) && b.called.Load() {
+		previous := b.browsed.Swap(&after)
+		if isReplay := previous != nil && after.Offset < previous.Offset; isReplay && !b.replayed.Swap(true) {
+			time.Sleep(2 * time.Second)
+		}
+	}
+	return b.Backend.Browse(ctx, log, after, show)
+}
+
+// The first copy's call stalls. The third copy takes the run over while the second copy still replays it.
+func TestRecovery_OnlyOneCopyOfARunTakesOverAStalledCall(t *testing.T) {
+	Bubble(t, "three copies", func(t *testing.T) {
+		b := new(copyingBackend)
+		w := NewWorld(t, func(c *channel.Config) { b.Backend, c.Backend = c.Backend.(*membackend.Backend), b })
+		defer w.Stop()
+		Check(w.Dispatcher.Tune(channel.Tuning{CheckpointAfter: time.Minute})) // a checkpoint would end the other copies
+		w.Step("http://a", func(q *egress.Request) egress.Result {
+			if !b.called.Swap(true) {
+				return After(20*time.Second, Accept)(q)
+			}
+			return After(3*time.Second, Accept)(q)
+		})
+		w.Apply(WorkflowChannel(t, "ns", "c", "s: {wait: PT90S}, "+CallsA, "a"))
+		w.Publish("c", InputOf("1", "{}"))
+		time.Sleep(3 * time.Minute)
+		if calls := len(w.Called("http://a")); calls != 2 {
+			t.Errorf("%d calls were made, want the stalled call and one repeat", calls)
 		}
 	})
 }

@@ -31,7 +31,17 @@ type Chain struct {
 
 	shared      bool
 	first, last uint64 // IDs of the first and last entries written or read
+	lastRead    Author
 }
+
+// Author says which task wrote an entry, and when. Holder is that task's Chain.Holder.
+type Author struct {
+	Holder uint64
+	At     time.Time
+}
+
+// LastRead returns the author of the last entry that Read has seen, or the zero value.
+func (c *Chain) LastRead() Author { return c.lastRead }
 
 // IsEmpty reports whether no entry has been written or read.
 func (c *Chain) IsEmpty() bool { return c.last == 0 }
@@ -105,17 +115,16 @@ func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	return links, err
 }
 
-// Latest looks for entries that c has neither read nor written. It returns the Chain.Holder and time of the newest, or zero values if there
-// are none.
-func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
+// Latest looks for entries that c has neither read nor written. It returns the author of the newest, or the zero value if there are none.
+func (c *Chain) Latest(ctx context.Context) (author Author, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
 		if n := len(links); n > 0 {
-			holder, at = links[n-1].holder, time.UnixMilli(links[n-1].at)
+			author = Author{links[n-1].holder, time.UnixMilli(links[n-1].at)}
 		}
 		return err
 	})
-	return holder, at, err
+	return author, err
 }
 
 // Read passes the data of each earlier Append to the callback, in order. Later calls to Append continue the chain from there.
@@ -143,7 +152,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 			if e.flags&beginsWrite != 0 {
 				write = nil
 			}
-			write = append(write, e.data...)
+			write, c.lastRead = append(write, e.data...), Author{e.holder, time.UnixMilli(e.at)}
 			if c.extend(e.id); e.flags&endsWrite == 0 {
 				continue
 			}

@@ -58,6 +58,7 @@ func TestDispatcher_FlowsDoWhatTheModelSays(t *testing.T) {
 		Bubble(t, "a run is cancelled on its way into a wait", func(t *testing.T) { history(t, 8288) })
 		Bubble(t, "a held flow returns, and gets a new address", func(t *testing.T) { history(t, 9359) })
 		Bubble(t, "a repeat is accepted while the payload store is away", func(t *testing.T) { history(t, 9563) })
+		Bubble(t, "the last run ends while the payload store is away", func(t *testing.T) { history(t, 8584) })
 	}
 }
 

@@ -358,7 +358,15 @@ func (h *History) compareAnswer(o *order, want result) error {
 	if o.token == "" {
 		return nil
 	}
-	status, text := h.insist(http.MethodGet, "http://dispatcher/answers/"+h.tree.root.namespace+"/"+o.token, func(http.Header) []byte { return nil })
+	fetch := func() (int, string) {
+		return h.insist(http.MethodGet, "http://dispatcher/answers/"+h.tree.root.namespace+"/"+o.token, func(http.Header) []byte { return nil })
+	}
+	// An answer that met an outage of the payload store is stored a few seconds later. Its run has ended, so awaitQuiet does not wait for it.
+	status, text := fetch()
+	for deadline := time.Now().Add(10 * time.Second); status == http.StatusAccepted && time.Now().Before(deadline); {
+		h.Sleep(2)
+		status, text = fetch()
+	}
 	switch {
 	case status == http.StatusOK && want == result{arrived, textOf([]byte(text))}:
 	case status == http.StatusNoContent && want.outcome == empty:

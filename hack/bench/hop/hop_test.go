@@ -148,7 +148,8 @@ func TestOnlyKnownContendersAreChosenAndInTheReportsOrder(t *testing.T) {
 	got, err = choose("")
 	if want := slices.DeleteFunc(names(contenders()), func(s string) bool {
 		return s == colocated || s == deduplicating || s == channelFanOut || strings.HasPrefix(s, "other-") || strings.HasPrefix(s, "broker-") ||
-			strings.HasPrefix(s, "synced-") || strings.HasPrefix(s, diskPrefix) || strings.HasPrefix(s, tailsPrefix) || strings.HasPrefix(s, backendPrefix)
+			strings.HasPrefix(s, "synced-") || strings.HasPrefix(s, diskPrefix) || strings.HasPrefix(s, tailsPrefix) || strings.HasPrefix(s, backendPrefix) ||
+			strings.HasPrefix(s, "order-")
 	}); err != nil || !slices.Equal(names(got), want) {
 		t.Errorf("nothing asked for: got %v, %v, want %v", names(got), err, want)
 	}

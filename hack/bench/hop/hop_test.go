@@ -149,7 +149,7 @@ func TestOnlyKnownContendersAreChosenAndInTheReportsOrder(t *testing.T) {
 	if want := slices.DeleteFunc(names(contenders()), func(s string) bool {
 		return s == colocated || s == deduplicating || s == channelFanOut || strings.HasPrefix(s, "other-") || strings.HasPrefix(s, "broker-") ||
 			strings.HasPrefix(s, "synced-") || strings.HasPrefix(s, diskPrefix) || strings.HasPrefix(s, tailsPrefix) || strings.HasPrefix(s, backendPrefix) ||
-			strings.HasPrefix(s, "order-")
+			strings.HasPrefix(s, orderPrefix)
 	}); err != nil || !slices.Equal(names(got), want) {
 		t.Errorf("nothing asked for: got %v, %v, want %v", names(got), err, want)
 	}

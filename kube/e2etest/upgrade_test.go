@@ -103,7 +103,8 @@ spec:
   subscriber: {ref: {apiVersion: v1, kind: Service, name: wide}}
 `
 
-// No event is lost and no request is refused. If the older release has workflows, its runs finish during and after the upgrade.
+// No event is lost and no request is refused, except on connections that a dispatcher up to format 3 closes when it stops. If the
+// older release has workflows, its runs finish during and after the upgrade.
 func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	if olderFile == "" || newerFile == "" {
 		t.Skip(`needs the install files of two releases: run "hack/upgrade"`)
@@ -117,8 +118,9 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	f := s.flow("Always", "a", "b", "c")
 	f.post(rate...)
 	f.untroubled("before the upgrade")
+	hasWorkflows := releaseHas(t, olderFile, "kind: SidestepWorkflow") // from format 4 on
 	var waiting, fresh *shop
-	if releaseHas(t, olderFile, "kind: SidestepWorkflow") {
+	if hasWorkflows {
 		waiting = newScene(t).openShop(upgradeOrders, "--held")
 		waiting.awaitAsked(upgradeOrders)
 	}
@@ -141,6 +143,9 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		waiting.decide(upgradeOrders / 3)
 	}
 	finishRollout()
+	if !hasWorkflows {
+		f.excuseClosedConnections()
+	}
 
 	// Check the upgraded dispatchers, then upgrade the store. While the store restarts, dispatchers must wait rather than refuse
 	// events.
@@ -204,9 +209,11 @@ func releaseHas(t *testing.T, file, text string) bool {
 	return bytes.Contains(objects, []byte(text))
 }
 
-// runBothBuilds starts one dispatcher of the newer release beside the older ones, which stay until finish is called.
+// runBothBuilds starts one dispatcher of the newer release beside the older ones, which stay until finish is called. finish
+// returns when they have ended.
 func (s *scene) runBothBuilds() (finish func()) {
 	s.t.Helper()
+	older := s.pods(system, dispatchers)
 	patch := func(spec string) {
 		s.kubectl("-n", system, "patch", "deployment/sidestep-dispatcher", "-p", `{"spec": `+spec+`}`)
 	}
@@ -231,6 +238,23 @@ func (s *scene) runBothBuilds() (finish func()) {
 		}
 		patch(`{"minReadySeconds": null, "progressDeadlineSeconds": null}`)
 		s.install(newerFile, allButStore)
+		for _, p := range older {
+			s.kubectl("-n", system, "wait", "--for=delete", "pod/"+p.Name, "--timeout=120s")
+		}
+	}
+}
+
+// excuseClosedConnections keeps the next call of f.untroubled from counting the requests so far whose connection was closed.
+// Dispatchers up to format 3 close idle connections without notice when they stop, and a request may just be under way on one.
+func (f *flow) excuseClosedConnections() {
+	f.t.Helper()
+	refused := f.posted().Refused
+	for _, cause := range []string{"EOF", "connection reset by peer", "http: server closed idle connection"} {
+		why := "no answer: " + cause
+		if n := refused[why] - f.refused[why]; n > 0 {
+			f.t.Logf("while the older dispatchers stopped: %d requests got %s", n, why)
+			f.refused[why] = refused[why]
+		}
 	}
 }
 

@@ -3,8 +3,11 @@ package natsbackend
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
@@ -232,4 +235,36 @@ func TestATroubledConnectionLosesNoRecord(t *testing.T) {
 			l.Finish(t)
 		})
 	}
+}
+
+// A node that has fallen silent still claims its clients' inboxes, so the cluster would send it the records for such a request.
+func TestNoPullRequestNamesAnInboxFromBeforeAReconnect(t *testing.T) {
+	t.Parallel()
+	c := brokertest.Start(t)
+	b, p := cuttable(t, c)
+	log := makeLog(t, b, false, "g")
+	sub := subscribe(t, b, log, "g", backend.Options{})
+	old := sub.inboxNow()
+	// The client library calls its handlers later, from another goroutine. A tick may come first.
+	b.nc.SetReconnectHandler(func(*nats.Conn) {
+		sub.disconnected()
+		sub.tend(time.Now())
+		b.reconnected()
+	})
+	cutOff(t, b, p)
+	other := connectTo(t, Config{URL: "nats://" + c.Address})
+	requests, err := other.nc.SubscribeSync(b.next + ">")
+	if err != nil || other.nc.Flush() != nil {
+		t.Fatal(err)
+	}
+	mend(t, b, p, sub)
+	request, err := requests.NextMsg(testTimeout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if strings.HasPrefix(request.Reply, old) {
+		t.Errorf("the first pull request after the reconnect names the old inbox %s", old)
+	}
+	publish(t, other, log, "next")
+	ackAll(t, sub, receive(t, sub))
 }

@@ -62,7 +62,8 @@ func (b *Backend) join(m *member) error {
 		_ = sub.Unsubscribe()
 		return backend.ErrClosed
 	}
-	m.sub = sub
+	// Count under the lock, so that the handler of any later reconnect finds the member.
+	m.sub, m.pulls.reconnects = sub, m.pulls.nc.Stats().Reconnects
 	b.members[sub] = m
 	return nil
 }
@@ -85,6 +86,7 @@ func (b *Backend) rejoin(m *member) {
 	}
 	_ = m.sub.Unsubscribe() // first, because the connection may have no room for another subscription
 	nc, inbox := b.inboxConnection(), b.nc.NewInbox()+"."
+	reconnects := nc.Stats().Reconnects
 	sub, err := nc.ChanSubscribe(inbox+"*", b.deliveries)
 	if err != nil {
 		return // the connection is closed
@@ -92,6 +94,7 @@ func (b *Backend) rejoin(m *member) {
 	b.mu.Lock()
 	delete(b.members, m.sub)
 	b.members[sub] = m
-	m.pulls.nc, m.sub, m.inbox, m.unproven = nc, sub, inbox, time.Now()
+	m.sub, m.inbox, m.unproven = sub, inbox, time.Now()
+	m.pulls.nc, m.pulls.reconnects = nc, reconnects
 	b.mu.Unlock()
 }

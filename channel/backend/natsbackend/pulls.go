@@ -34,7 +34,9 @@ const maxPulls = 2
 
 // pulls tracks a member's open pull requests, which the broker serves round-robin. It is guarded by member.mu.
 type pulls struct {
-	nc    *nats.Conn // the connection that has the member's inbox
+	nc         *nats.Conn // the connection that has the member's inbox
+	reconnects uint64     // how often nc had reconnected when the inbox was made
+
 	open  []pull
 	asked int // records still expected, summed over all open requests
 	last  uint64
@@ -284,6 +286,11 @@ func (m *member) pull(p pull) bool {
 
 // request sends a pull request (NATS ADR-13).
 func (m *member) request(id uint64, batch, maxBytes int, expires, heartbeat time.Duration) bool {
+	// A node that has fallen silent still claims the old inbox, and would draw records until the request expires. The handler of the
+	// reconnect makes a new inbox.
+	if m.pulls.nc.Stats().Reconnects != m.pulls.reconnects {
+		return false
+	}
 	var buf [160]byte
 	q := strconv.AppendInt(append(buf[:0], `{"batch":`...), int64(batch), 10)
 	if maxBytes > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
@@ -36,6 +37,9 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 	if p.set, err = c.Loader().Load(c.Paths); err != nil {
 		return 0, 0, err
 	}
+	if err := p.refuseUnusedData(); err != nil {
+		return 0, 0, err
+	}
 	var undo closers
 	defer func() { err = errors.Join(err, undo.close()) }()
 	if err := p.openData(&undo); err != nil {
@@ -57,6 +61,20 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 	}
 	logs := &plainLogs{reconciler: p.reconciler, made: make(map[string]*channel.Channel)}
 	return p.replica.Dispatcher.RollBack(ctx, channel.Rollback{Log: logs.log, Letters: letters})
+}
+
+// refuseUnusedData returns an error for a missing or empty data folder, whose rollback would find nothing and seem to succeed. Processes
+// with a shared key keep their events on a broker, so their folder may be new.
+func (p *process) refuseUnusedData() (err error) {
+	if p.Data == "" {
+		if p.Data, err = DefaultData(); err != nil {
+			return err
+		}
+	}
+	if entries, _ := os.ReadDir(p.Data); len(entries) == 0 && p.Key == "" {
+		return fmt.Errorf("found nothing stored in %s: give the folder of the stopped process with --data", p.Data)
+	}
+	return nil
 }
 
 // refusePartitions returns an error if a channel has several partitions: an older program reads

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -143,4 +145,24 @@ func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 		st, err := openState(s.data)
 		return err == nil && len(st.Table.Channels) == 1
 	})
+}
+
+// A rollback of the wrong folder would report that nothing waits, and the older release would never see the waiting events.
+func TestRollBack_RefusesAFolderThatNoProcessHasUsed(t *testing.T) {
+	t.Parallel()
+	flow := filepath.Join(t.TempDir(), "flow.yaml")
+	const yaml = "{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {name: s}, spec: {steps: [{uri: 'http://127.0.0.1:1'}]}}"
+	if err := os.WriteFile(flow, []byte(yaml), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	empty := t.TempDir()
+	for _, data := range []string{empty, filepath.Join(empty, "misspelt")} {
+		_, _, err := RollBack(t.Context(), Config{Paths: []string{flow}, Data: data, Logger: slog.New(new(logbook))}, io.Discard)
+		if err == nil || !strings.Contains(err.Error(), data) || !strings.Contains(err.Error(), "--data") {
+			t.Errorf("%s: %v, want an error that names the folder and --data", data, err)
+		}
+	}
+	if made, err := os.ReadDir(empty); len(made) > 0 || err != nil {
+		t.Errorf("the folder has %v, %v; want it unchanged", made, err)
+	}
 }

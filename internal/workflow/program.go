@@ -58,6 +58,8 @@ type Program struct {
 	labelNames []string // includes the labels of tasks
 	memory     int
 
+	hasShortDuration bool
+
 	unrepeatableBranch bool
 	waitsInBranches    bool
 	secretParameter    bool

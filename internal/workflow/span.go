@@ -46,7 +46,16 @@ func (c *compiler) span(n node) *span {
 	if err != nil {
 		n.problem("%v", err)
 	}
+	if _, err := notation.ParseISODuration(text); err != nil && text != "" {
+		c.program.hasShortDuration = true
+	}
 	return &span{fixed: d}
+}
+
+// HasShortDuration reports whether a definition in JSON has a fixed duration such as 1d. Older releases read only ISO 8601.
+func HasShortDuration(text string) bool {
+	p, err := Compile(text)
+	return err == nil && p.hasShortDuration
 }
 
 var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")

@@ -42,7 +42,8 @@ func Add(m ctrl.Manager, direct client.Reader, domain string, features func(cont
 type Options struct {
 	// Upgraded returns an error unless all dispatchers support webhooks and schedule.after. If nil, support is assumed.
 	Upgraded func(context.Context) error
-	// TaskLabels returns an error unless all dispatchers support labels on a workflow's tasks. If nil, support is assumed.
+	// TaskLabels returns an error unless all dispatchers support labels on a workflow's tasks, and so durations such as 1d. If nil,
+	// support is assumed.
 	TaskLabels func(context.Context) error
 	// Grants maps each of a workflow's Secrets to instructions for granting access, or to "" if access is already granted.
 	// Secrets whose state is unknown are omitted. If Grants is nil, all Secrets count as granted.

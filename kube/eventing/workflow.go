@@ -105,12 +105,15 @@ func (w *workflow) reconcile(ctx context.Context) error {
 	return errors.Join(missing, awaited)
 }
 
-var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, a label on a task, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
+var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, a label on a task, a duration such as 1d, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
 // awaitUpgrade keeps a workflow from adopting a new feature (see needsUpgrade) until all dispatchers are known to support it. An old
 // dispatcher would fail the runs, or in the case of a webhook accept unsigned posts. The existing channel ("is") may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
-	if w.TaskLabels != nil && language.HasTaskLabels(want.Spec.Workflow.Definition) && (is == nil || !language.HasTaskLabels(is.Spec.Workflow.Definition)) {
+	if is != nil && is.Spec.Workflow.Definition == want.Spec.Workflow.Definition {
+		return nil // the checks below compile the definition
+	}
+	if w.TaskLabels != nil && needsFormat6(want) && (is == nil || !needsFormat6(is)) {
 		if err := w.TaskLabels(ctx); err != nil {
 			return fmt.Errorf("%w: %w", errAwaitsUpgrade, err)
 		}
@@ -122,6 +125,12 @@ func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.Sidestep
 		return fmt.Errorf("%w: %w", errAwaitsUpgrade, err)
 	}
 	return nil
+}
+
+// needsFormat6 reports whether a workflow needs the release that also brought labels on tasks.
+func needsFormat6(c *v1alpha1.SidestepChannel) bool {
+	text := c.Spec.Workflow.Definition
+	return language.HasTaskLabels(text) || language.HasShortDuration(text)
 }
 
 func needsUpgrade(c *v1alpha1.SidestepChannel) bool {

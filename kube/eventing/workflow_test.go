@@ -27,6 +27,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		"limit":      "}\nuse: {functions: {f: {call: http, with: {method: get, endpoint: 'http://a'}, metadata: {sidestep.dev/limit: {name: a}}}}}",
 		"secrets":    "}\nuse: {secrets: [s], functions: {f: {call: openapi, with: {document: {endpoint: 'http://a'}, operationId: a, parameters: {k: '${ $secrets.s.k }'}}}}}",
 		"labels":     "}\nuse: {functions: {f: {wait: PT1S, metadata: {sidestep.dev/labels: {a: b}}}}}",
+		"1d":         "}\nuse: {functions: {f: {wait: 1d}}}",
 		"after":      "}\nschedule: {after: PT1M}",
 		"repeatable": "}\nuse: {functions: {f: {fork: {branches: [a: {wait: PT1S, metadata: {sidestep.dev/repeatable: 'false'}}]}}}}",
 	} {

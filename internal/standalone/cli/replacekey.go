@@ -23,14 +23,14 @@ func runReplaceKey(ctx context.Context, p Program, args []string) error {
 	flags := flag.NewFlagSet("replace-key", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" replace-key [--data FOLDER | --key FILE] [--leaked]\n\n"+
-			"Replaces the key that signs links to payloads, and what standalone stores beside events.\n"+
+			"Replaces the key that signs links, and what standalone stores beside events.\n"+
 			"All that is stored stays readable. Stop the process first, unless its key is in a file\n"+
 			"that several have in common (--key): these go on, and use the new one by themselves.\n\nFlags:\n")
 		flags.PrintDefaults()
 	}
 	data := flags.String("data", "", "`FOLDER` that standalone has (default $XDG_STATE_HOME/sidestep or ~/.local/state/sidestep)")
 	file := flags.String("key", "", "`FILE` of the key that several processes have in common")
-	leaked := flags.Bool("leaked", false, "refuse links to payloads that were signed so far")
+	leaked := flags.Bool("leaked", false, "refuse all links that were signed so far: to payloads, and for late answers and approvals")
 	wait := 3 * signing.Poll
 	flags.Var((*Duration)(&wait), "wait", "with --key: the `DURATION` that all processes have to read the new key before one signs with it;\n"+
 		"on several machines, copy FILE to each within that time, and once more in the end")

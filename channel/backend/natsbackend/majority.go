@@ -15,6 +15,8 @@ const (
 	leaderPoll = 3 * time.Second
 	// leaderlessPolls is how many denials in a row make a connection leave. An election is over sooner.
 	leaderlessPolls = 3
+	// leaveAttempts limits the reconnects in a row, as there may be no other node within reach.
+	leaveAttempts = 5
 )
 
 // followMajority reconnects nc whenever its node has lost the majority of the cluster, until nc is closed. Such a node still answers
@@ -45,8 +47,21 @@ func (c *connection) followMajority(nc *nats.Conn) {
 			} else if leaderless++; leaderless == leaderlessPolls {
 				leaderless = 0
 				c.config.Logger.Warn("the NATS node has lost the majority of its cluster; trying another node", "server", nc.ConnectedServerName())
-				_ = nc.ForceReconnect() // fails only if nc is closed
+				leaveNode(nc)
 			}
 		}
 	}()
+}
+
+// leaveNode reconnects nc until it reaches another node. A reconnect may reach the same one: the client library can know a node both by
+// name and by address, and a load balancer chooses at random.
+func leaveNode(nc *nats.Conn) {
+	changed := nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
+	defer nc.RemoveStatusListener(changed)
+	from := nc.ConnectedServerId()
+	for range leaveAttempts {
+		if nc.ForceReconnect() != nil || <-changed == nats.CLOSED || nc.ConnectedServerId() != from {
+			return
+		}
+	}
 }

@@ -2,12 +2,14 @@ package natsbackend
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
 func TestAConnectionLeavesANodeWithoutAMajority(t *testing.T) {
@@ -18,12 +20,17 @@ func TestAConnectionLeavesANodeWithoutAMajority(t *testing.T) {
 	// The node's peers never start.
 	alone := runConfigured(t, `listen: ADDRESS, server_name: alone, jetstream: {store_dir: "FOLDER"}
 		cluster: {name: c, listen: `+brokertest.FreeAddress(t)+`, routes: ["nats://`+brokertest.FreeAddress(t)+`"]}`)
-	nc, err := Dial(Config{URL: "nats://" + alone}, "test")
+	log := new(testlog.Buffer)
+	nc, err := Dial(Config{URL: "nats://" + alone, Logger: log.Logger()}, "test")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	await.Within(t, time.Minute, "a reconnect", func() bool { return nc.Stats().Reconnects > 0 })
+	// Each reconnect reaches the same node, as it may behind a load balancer. The connection must not begin to count denials anew.
+	await.Within(t, time.Minute, "two reconnects", func() bool { return nc.Stats().Reconnects >= 2 })
+	if n := strings.Count(log.String(), "has lost the majority"); n != 1 {
+		t.Errorf("the connection has found %d times that its node has no majority, want once:\n%s", n, log)
+	}
 }
 
 func TestThePullRequestOfASilentProcessExpiresSoon(t *testing.T) {

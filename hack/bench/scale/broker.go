@@ -1,17 +1,20 @@
 package main
 
 import (
+	"bytes"
 	"context"
-	"errors"
 	"fmt"
+	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/sidestep-dev/sidestep/hack/bench/internal/process"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
@@ -42,24 +45,43 @@ func startBroker(ctx context.Context, kind, dir string) (*broker, error) {
 			config: fmt.Sprintf("  backend: kafka\n  kafka: |\n    brokers: [%q]\n", b.Address),
 		}, nil
 	case onNATS:
-		s, err := server.NewServer(&server.Options{
-			Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: dir, NoLog: true, NoSigs: true,
-		})
-		if err != nil {
-			return nil, err
-		}
-		s.Start()
-		stop := func() { s.Shutdown(); s.WaitForShutdown() }
-		if !s.ReadyForConnections(brokerPatience) {
-			stop()
-			return nil, errors.New("the NATS server does not start")
-		}
-		return &broker{
-			address: s.Addr().String(), stop: stop,
-			config: fmt.Sprintf("  backend: nats\n  nats: |\n    url: %s\n", s.ClientURL()),
-		}, nil
+		return startNATS(ctx, dir)
 	default:
 		return &broker{config: "  backend: embedded\n", stop: func() {}}, nil
+	}
+}
+
+// startNATS runs nats-server as a process. Within ours, the race detector would fail our tests for the server's own races.
+func startNATS(ctx context.Context, dir string) (*broker, error) {
+	program := filepath.Join(dir, "nats-server")
+	if err := process.Build(ctx, "github.com/nats-io/nats-server/v2", program); err != nil {
+		return nil, err
+	}
+	address, err := freeport.Address()
+	if err != nil {
+		return nil, err
+	}
+	host, port, _ := net.SplitHostPort(address)
+	var said bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, "--addr", host, "--port", port, "--jetstream", "--store_dir", dir)
+	cmd.SysProcAttr, cmd.Stderr = childAttr(), &said
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start the NATS server: %w", err)
+	}
+	stop := func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // the exit status of a killed process is meaningless
+	}
+	for deadline := time.Now().Add(brokerPatience); ; {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+			return &broker{address: address, stop: stop, config: "  backend: nats\n  nats: |\n    url: nats://" + address + "\n"}, nil
+		}
+		if time.Now().After(deadline) || pause(ctx, readyPoll) != nil {
+			stop()
+			return nil, fmt.Errorf("the NATS server does not listen: %w; it said: %s", err, &said)
+		}
 	}
 }
 

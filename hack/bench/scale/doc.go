@@ -9,7 +9,7 @@
 //	scale --- POST ---> dispatcher standalone, 1 or 3 --- POST --> the step, in scale
 //	  |                       | each on a --data of its own, the key in common
 //	  |                       v
-//	  |                   [broker]  nats: in scale; kafka: a process
+//	  |                   [broker]  NATS or Kafka, as a process
 //	  +-- /readyz, /proc/PID, /debug/pprof
 //
 // It starts all dispatchers twice. The first start creates the logs and groups; the second finds them, and shows the cost of a

@@ -58,8 +58,7 @@ type Program struct {
 	labelNames []string // includes the labels of tasks
 	memory     int
 
-	hasShortDuration bool
-
+	shortDuration      bool
 	unrepeatableBranch bool
 	waitsInBranches    bool
 	secretParameter    bool

@@ -47,7 +47,7 @@ func (c *compiler) span(n node) *span {
 		n.problem("%v", err)
 	}
 	if _, err := notation.ParseISODuration(text); err != nil && text != "" {
-		c.program.hasShortDuration = true
+		c.program.shortDuration = true
 	}
 	return &span{fixed: d}
 }
@@ -55,7 +55,7 @@ func (c *compiler) span(n node) *span {
 // HasShortDuration reports whether a definition in JSON has a fixed duration such as 1d. Older releases read only ISO 8601.
 func HasShortDuration(text string) bool {
 	p, err := Compile(text)
-	return err == nil && p.hasShortDuration
+	return err == nil && p.shortDuration
 }
 
 var errDuration = errors.New("want a duration such as PT30S or {seconds: 30}")

@@ -161,12 +161,9 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		await.For(t, name+" to rise", func() bool { return i.metric(t, name) != "0" })
 	}
 
-	// One run tries to keep more responses than fit in the payload store.
+	// One run tries to keep more responses than fit in the payload store. It holds its files while its answer waits for room.
 	ask(http.MethodPost, "http://"+i.listen+"/noisy/hoard", item, "Content-Type", "application/json")
-	await.For(t, "a call to be repeated as its answer has found no room", func() bool {
-		keys := s.keysOf("/film")
-		return len(keys) > 1 && keys[len(keys)-1] == keys[len(keys)-2]
-	})
+	await.For(t, "the run to stand still", func() bool { return i.stderr.count("noisy/hoard has not answered") > 0 })
 
 	view()
 	post(quietRuns-1, "/quiet/echo")
@@ -186,6 +183,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		}
 		return events == 2*quietRuns
 	})
+	await.For(t, "the run to fail for lack of room", func() bool { return i.stderr.count("failed for good, as step hoard of noisy/hoard") > 0 })
 	i.alive(t)
 	t.Logf("the dispatcher has had %d MiB at most", peakOf(process.Pid))
 }

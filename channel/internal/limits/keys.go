@@ -57,9 +57,10 @@ type key struct {
 	// slot, and a busy key cannot crowd out the others.
 	gate chan struct{}
 
-	due  moment
-	turn uint64
-	at   int // the index in the agenda, or -1
+	due moment
+	// These two are small so that a key fits into 96 bytes, as there may be a million keys.
+	turn uint32 // orders the keys that are due at once; it wraps around
+	at   int32  // the index in the agenda, or -1
 }
 
 type waiter struct {
@@ -204,11 +205,11 @@ func (l *limit) schedule(k *key) {
 		if listed && max(at, now) == max(k.due, now) {
 			return // the due time is unchanged, so k keeps its position
 		}
-		heap.Remove(&l.agenda, k.at)
+		heap.Remove(&l.agenda, int(k.at))
 	}
 	if listed {
 		l.turns++
-		k.due, k.turn = max(at, now), l.turns
+		k.due, k.turn = max(at, now), uint32(l.turns)
 		heap.Push(&l.agenda, k)
 	}
 }
@@ -256,17 +257,17 @@ type agenda []*key
 func (a agenda) Len() int { return len(a) }
 
 func (a agenda) Less(i, j int) bool {
-	return a[i].due < a[j].due || a[i].due == a[j].due && a[i].turn < a[j].turn
+	return a[i].due < a[j].due || a[i].due == a[j].due && int32(a[i].turn-a[j].turn) < 0
 }
 
 func (a agenda) Swap(i, j int) {
 	a[i], a[j] = a[j], a[i]
-	a[i].at, a[j].at = i, j
+	a[i].at, a[j].at = int32(i), int32(j)
 }
 
 func (a *agenda) Push(x any) {
 	k := x.(*key)
-	k.at, *a = len(*a), append(*a, k)
+	k.at, *a = int32(len(*a)), append(*a, k)
 }
 
 func (a *agenda) Pop() any {

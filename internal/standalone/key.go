@@ -53,15 +53,13 @@ func createKey(file string) error {
 // ReplaceKey replaces the signing key in the given data folder, which must not be in use by any process. Stored records stay
 // readable. If leaked is true, payload links that were signed with the old key are refused.
 func ReplaceKey(data string, leaked bool) (err error) {
-	if data == "" {
-		if data, err = DefaultData(); err != nil {
-			return err
-		}
-	}
-	if _, err := os.Stat(filepath.Join(data, stateFile)); err != nil {
-		return fmt.Errorf("%s has no key: give the folder that standalone has, with --data: %w", data, err)
-	}
 	p := &process{Config: Config{Data: data}}
+	if err := p.resolveData(); err != nil {
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(p.Data, stateFile)); err != nil {
+		return fmt.Errorf("%s has no key: give the folder that standalone has, with --data: %w", p.Data, err)
+	}
 	var undo closers
 	defer func() { err = errors.Join(err, undo.close()) }()
 	if err := p.openData(&undo); err != nil {

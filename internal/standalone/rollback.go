@@ -65,11 +65,9 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 
 // refuseUnusedData returns an error for a missing or empty data folder, whose rollback would find nothing and seem to succeed. Processes
 // with a shared key keep their events on a broker, so their folder may be new.
-func (p *process) refuseUnusedData() (err error) {
-	if p.Data == "" {
-		if p.Data, err = DefaultData(); err != nil {
-			return err
-		}
+func (p *process) refuseUnusedData() error {
+	if err := p.resolveData(); err != nil {
+		return err
 	}
 	if entries, _ := os.ReadDir(p.Data); len(entries) == 0 && p.Key == "" {
 		return fmt.Errorf("found nothing stored in %s: give the folder of the stopped process with --data", p.Data)

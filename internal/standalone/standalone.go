@@ -222,10 +222,8 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 
 // openData locks the data folder, and reads the state file.
 func (p *process) openData(undo *closers) (err error) {
-	if p.Data == "" {
-		if p.Data, err = DefaultData(); err != nil {
-			return err
-		}
+	if err := p.resolveData(); err != nil {
+		return err
 	}
 	unlock, err := lockData(p.Data)
 	if err != nil {
@@ -244,6 +242,14 @@ func (p *process) openData(undo *closers) (err error) {
 	}
 	if p.Key != "" {
 		p.state.shared, err = sharedKeys(p.Key)
+	}
+	return err
+}
+
+// resolveData chooses the default data folder if none was given.
+func (p *process) resolveData() (err error) {
+	if p.Data == "" {
+		p.Data, err = DefaultData()
 	}
 	return err
 }

@@ -58,7 +58,7 @@ type key struct {
 	gate chan struct{}
 
 	due moment
-	// These two are small so that a key fits into 96 bytes, as there may be a million keys.
+	// turn and at have 32 bits so that a key fits into 96 bytes, as there may be a million keys.
 	turn uint32 // orders the keys that are due at once; it wraps around
 	at   int32  // the index in the agenda, or -1
 }

@@ -13,8 +13,12 @@ import (
 
 var _ backend.GroupBrowser = (*Backend)(nil)
 
-// browseBytes is about how many bytes of records Browse reads at a time.
-const browseBytes = 1 << 20
+// Browse fetches about firstBrowseBytes of records, and then twice as much each time, up to browseBytes. It starts small because many
+// callers want only one record.
+const (
+	firstBrowseBytes = 16 << 10
+	browseBytes      = 1 << 20
+)
 
 // Browse implements backend.Browser. It may still show an acked record, if the ack was not committed before the call.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
@@ -76,8 +80,8 @@ func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, a
 // showRange calls show with the records of a partition between two offsets, until show returns false.
 func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, end int64, show func(*transport.Record) bool) error {
 	level := transport.ReadCommitted
-	for from < end {
-		f, err := b.cluster.Fetch(ctx, p, from, browseBytes, level)
+	for size := int32(firstBrowseBytes); from < end; size = min(2*size, browseBytes) {
+		f, err := b.cluster.Fetch(ctx, p, from, size, level)
 		if err != nil {
 			return err
 		}

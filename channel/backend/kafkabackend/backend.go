@@ -144,6 +144,7 @@ func (b *Backend) leave(ctx context.Context) {
 	for _, g := range ps.groups {
 		g.mu.Lock()
 		members = append(members, g.members...)
+		g.act(0) // leaves a group that only expects a subscription
 		g.mu.Unlock()
 	}
 	ps.mu.Unlock()

@@ -27,6 +27,7 @@ type localGroup struct {
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
 	cutOff   bool         // this process leaves the group to others, because a broker does not answer; see cutoff.go
+	stay     int          // for how many more heartbeats this process stays in the group without a subscription; see expectReturn
 	exited   chan error   // notified once our message about leaving the group is stored
 	leaving  []chan error // notified when the acks from our time as leader are all committed
 
@@ -105,7 +106,7 @@ func (g *localGroup) act(do duties) {
 	}
 }
 
-// wanted reports whether this process needs to be in the group, because it has a subscription or uncommitted acks.
+// wanted reports whether this process needs to be in the group, because it has or expects a subscription, or has uncommitted acks.
 func (g *localGroup) wanted() bool {
 	switch {
 	case g.err != nil, g.cutOff && g.role.status == out:
@@ -120,7 +121,7 @@ func (g *localGroup) wanted() bool {
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
-	return len(g.unconfirmed) > 0 || len(g.acks) > 0
+	return len(g.unconfirmed) > 0 || len(g.acks) > 0 || g.stay > 0 && !g.cutOff && !g.b.over.Load()
 }
 
 // removeIfIdle removes the group from peers when nothing is left to do. The caller must hold peers.mu and g.mu.
@@ -149,6 +150,10 @@ func (g *localGroup) declared() (member, mayLead bool) {
 func (g *localGroup) countBeat() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.stay > 0 {
+		g.stay--
+		g.act(0)
+	}
 	return g.role.countBeat()
 }
 
@@ -430,6 +435,7 @@ func (g *localGroup) withdraw(m *member) (pending []chan error) {
 			a.waiters = append(a.waiters, wait())
 		}
 	} else {
+		g.expectReturn(m)
 		g.flushAcks()
 		if g.role.greeted {
 			ps.sendLocked(message{Kind: msgDrop, Group: g.entry.ID, Member: m.id, done: wait()})

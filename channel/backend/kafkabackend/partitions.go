@@ -79,3 +79,12 @@ func leaderByTurn(members map[string]bool, first string, partition int) string {
 	slices.SortFunc(able, func(a, b string) int { return cmp.Or(cmp.Compare(rank(b, first), rank(a, first)), cmp.Compare(b, a)) })
 	return able[partition%len(able)]
 }
+
+// expectReturn keeps this process in a partition's group for AckWait, if it closes m with unacked records while another process leads.
+// A former leader does so to release its records, and subscribes again at once. If it left in between, leaderByTurn could pick a third
+// process for that moment. That process would get the records and release them in the same way, so they might never reach the leader.
+func (g *localGroup) expectReturn(m *member) {
+	if _, partition := parsePartitionGroupID(g.entry.ID); partition > 0 && g.log.Ordered && len(m.held) > 0 {
+		g.stay = beatsPerAckWait
+	}
+}

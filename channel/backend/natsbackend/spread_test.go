@@ -47,17 +47,19 @@ func (s *shared) join(b *Backend) {
 	s.processes, s.members = append(s.processes, b), append(s.members, all)
 }
 
-// spread returns an error unless the remaining processes lead equal numbers of partitions, give or take one.
+// spread returns an error unless the remaining processes lead equal numbers of partitions, give or take one. Each must lead the
+// partitions that are assigned to it, because two processes that stand in for each other are about to swap.
 func (s *shared) spread() error {
 	var leads []int
 	led := 0
-	for _, members := range s.members {
+	for process, members := range s.members {
 		n := 0
-		for _, m := range members {
-			if m == nil {
-				continue
+		for partition, m := range members {
+			term, _ := m.Term()
+			if m.order.share.isOthers() == (term != 0) {
+				return fmt.Errorf("process %d has the term %d for partition %d, against the assignment", process, term, partition)
 			}
-			if term, _ := m.Term(); term != 0 {
+			if term != 0 {
 				n++
 			}
 		}

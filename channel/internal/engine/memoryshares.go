@@ -23,7 +23,8 @@ import (
 // growing and finish while the others wait.
 //
 // The largest run may even exceed the whole Budget. An eighth of the Budget still stays available for other purposes. Namespaces that
-// use little memory may also keep growing, until all runs together use 1.5 times the Budget.
+// use little memory may also keep growing, until all runs together use 1.5 times the Budget. The largest run can take that much alone, so
+// beyond it these namespaces have a reserve: a quarter of the Budget.
 
 // MemoryShares tracks the memory use of all steps and namespaces. Create it with NewMemoryShares.
 type MemoryShares struct {
@@ -33,6 +34,7 @@ type MemoryShares struct {
 	mu      sync.Mutex
 	all     memoryShare
 	taken   int64                      // the part of all.held that is charged to the Budget
+	reserve int64                      // the part of all.held that comes from the reserve
 	byName  map[shareName]*memoryShare // a share is listed only while some MemoryHolder uses it
 	waiters []*shareWaiter
 	passing *MemoryHolder // the holder that is currently allowed one allocation of unknown size beyond its share
@@ -98,10 +100,11 @@ type MemoryHolder struct {
 	// Beside counts the bytes that the step uses outside any MemoryHolder, for example for its records in flight.
 	Beside *atomic.Int64
 
-	held  int64
-	waits int
-	in    [3]*memoryShare // the step, namespace and global shares; set while holding or waiting
-	pass  atomic.Bool     // true while MemoryShares.passing points to this holder
+	held    int64
+	reserve int64 // the part of held that comes from the reserve
+	waits   int
+	in      [3]*memoryShare // the step, namespace and global shares; set while holding or waiting
+	pass    atomic.Bool     // true while MemoryShares.passing points to this holder
 }
 
 // Grow blocks until it has acquired n more bytes. If ctx ends first, it acquires nothing and returns the cause.
@@ -177,13 +180,25 @@ func (h *MemoryHolder) fits(of *memoryShare, n, free int64) bool {
 }
 
 // isModest reports whether n more bytes fit in the memory that each namespace is guaranteed. The guarantee lapses once total use would
-// exceed 1.5 times the Budget.
+// exceed 1.5 times the Budget, and the reserve is used up too.
 func (h *MemoryHolder) isModest(n int64) bool {
 	s := h.Shares
 	if of := s.byName[shareName{namespace: h.Namespace}]; of != nil {
 		n += of.held
 	}
-	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
+	return n <= guaranteedShare && (s.all.held+n <= s.ceiling() || s.reserve+n <= s.budget.Total()/4)
+}
+
+// ceiling is the total use beyond which modest namespaces draw on the reserve.
+func (s *MemoryShares) ceiling() int64 { return s.budget.Total() / 2 * 3 }
+
+// chargeReserve is called before h's bytes change. The reserve is the last memory that h gives back. h.Shares.mu must be held.
+func (h *MemoryHolder) chargeReserve(bytes int64) {
+	s, drawn := h.Shares, min(h.reserve, h.held+bytes)
+	if namespace := h.in[1]; bytes > 0 && namespace.held <= guaranteedShare && s.all.held > s.ceiling() {
+		drawn += bytes
+	}
+	s.reserve, h.reserve = s.reserve+drawn-h.reserve, drawn
 }
 
 // free returns how many bytes are really free, which may be negative. The Budget's own figure can be too high, because we reserve at most
@@ -196,6 +211,7 @@ func (h *MemoryHolder) change(bytes int64, waits int) {
 	if h.in[0] == nil {
 		h.in = [...]*memoryShare{s.join(shareName{h.Namespace, h.Step}, 1), s.join(shareName{namespace: h.Namespace}, namespaceShareFactor), &s.all}
 	}
+	h.chargeReserve(bytes)
 	before := h.waiting()
 	h.held, h.waits = h.held+bytes, h.waits+waits
 	for _, of := range h.in {

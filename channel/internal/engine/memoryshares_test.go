@@ -142,11 +142,32 @@ func TestOneHolderBeyondTheBudgetLeavesRoomForSmallOnes(t *testing.T) {
 	if large.Grown(300 * mib); !b.TryAcquire(mib) || !small.MayGrow() || neighbour.MayGrow() {
 		t.Errorf("%d MiB are free; another namespace may grow: %t, the same one: %t", b.Free()/mib, small.MayGrow(), neighbour.MayGrow())
 	}
-	if large.Grown(100 * mib); small.MayGrow() {
-		t.Error("another namespace may grow however much is held")
+	if large.Grown(100 * mib); !small.MayGrow() {
+		t.Error("one namespace has stopped another, which holds nothing")
 	}
 	if large.Grown(-400 * mib); b.Used() != mib {
 		t.Errorf("%d bytes are used, want only those that were acquired", b.Used())
+	}
+}
+
+func TestNamespacesThatGrowBesideAHugeRunTakeAQuarterOfTheBudget(t *testing.T) {
+	t.Parallel()
+	s := NewMemoryShares(budget.New(256 * mib))
+	holderOf(s, "huge", "1").Grown(400 * mib)
+	for range 2 { // the second round shows that the first has given everything back
+		var grown []*MemoryHolder
+		for n := range 100 {
+			if h := holderOf(s, fmt.Sprint(n), "1"); h.MayGrow() {
+				h.Grown(10 * mib)
+				grown = append(grown, h)
+			}
+		}
+		if len(grown) != 7 {
+			t.Errorf("%d namespaces have taken 10 MiB each, want them to stop once they exceed 64 MiB", len(grown))
+		}
+		for _, h := range grown {
+			h.Grown(-10 * mib)
+		}
 	}
 }
 

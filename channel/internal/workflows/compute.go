@@ -110,7 +110,7 @@ func (w *activation) yield(p workflow.Pause) (goOn bool) {
 // space, and returns false if the task is cancelled first. The text argument is the input that f decodes, or nil.
 func (w *activation) grow(text []byte, f func()) (done bool) {
 	ctx := w.memoryWait()
-	hasMemory, err := w.memory.expect(ctx, text)
+	hasMemory, err := w.memory.expect(ctx, &w.computer, text)
 	for err == nil || w.Context().Err() == nil {
 		// Check for free memory only once it is this run's turn on the CPU. If runs checked while queued, they would all count on the same
 		// free bytes.

@@ -30,7 +30,7 @@ func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []jo
 	}
 	if err == nil {
 		defer t.Release()
-		_, err = reserved.of.expect(t.Context(), data)
+		_, err = reserved.of.expect(t.Context(), &c, data)
 	}
 	if err != nil {
 		return nil, err

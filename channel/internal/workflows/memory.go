@@ -59,12 +59,13 @@ func (t runTask) Release() {
 func (m *runMemory) Release() { m.fit(0) }
 
 // expect reserves memory for the decoded form of text, which can be a hundred times larger, and reports whether it reserved any. The next
-// call to m.fit replaces this estimate with the real size.
-func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
+// call to m.fit replaces this estimate with the real size. It takes a CPU turn of c's workflow, so do not call it in one.
+func (m *runMemory) expect(ctx context.Context, c *computer, text []byte) (charged bool, _ error) {
 	if len(text) <= shortText {
 		return false, nil
 	}
-	n := int64(workflow.MemoryOf(text))
+	var n int64
+	c.cpu.do(c.owner, func() { n = int64(workflow.MemoryOf(text)) })
 	if n < unchargedData {
 		return false, nil
 	}

@@ -48,23 +48,36 @@ func isNoJSONNumber(data any) bool {
 	return isFloat && (math.IsNaN(f) || math.IsInf(f, 0))
 }
 
-// rebuild returns a copy of data with every key and scalar mapped by the given functions. It visits object members in key order.
+// rebuild returns data with every key and scalar mapped by the given functions. It visits object members in key order. The result shares
+// its unchanged parts with data, because a full copy of a large run would double its memory.
 func rebuild(data any, key func(string) string, scalar func(any) any) any {
+	changed := false
 	switch v := data.(type) {
 	case []any:
-		items := make([]any, len(v))
 		for i, item := range v {
-			items[i] = rebuild(item, key, scalar)
+			if mapped := rebuild(item, key, scalar); !Identical(mapped, item) {
+				if !changed {
+					v, changed = slices.Clone(v), true
+				}
+				v[i] = mapped
+			}
 		}
-		return items
+		if changed {
+			return v
+		}
 	case map[string]any:
 		members := make(map[string]any, len(v))
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			members[key(name)] = rebuild(v[name], key, scalar)
+			mappedName, mapped := key(name), rebuild(v[name], key, scalar)
+			members[mappedName], changed = mapped, changed || mappedName != name || !Identical(mapped, v[name])
 		}
-		return members
+		if changed {
+			return members
+		}
+	default:
+		return scalar(data)
 	}
-	return scalar(data)
+	return data
 }
 
 // A value that JSON cannot hold, such as NaN or invalid UTF-8, is saved as a string with one of these prefixes.
@@ -148,7 +161,7 @@ func KindsOf(data any) string {
 	var kinds []byte
 	rebuild(data, sameKey, func(scalar any) any {
 		kinds = append(kinds, kindLetter(scalar))
-		return nil
+		return scalar
 	})
 	return strings.TrimRight(string(kinds), string(asWritten))
 }
@@ -184,7 +197,8 @@ func EncodeWhole(data any, what string) ([]byte, error) {
 	}
 	rebuild(data, check, func(scalar any) any {
 		text, _ := scalar.(string)
-		return check(text)
+		check(text)
+		return scalar
 	})
 	if !whole {
 		return nil, faults.ExpressionError("%s has a text that is not UTF-8, which JSON cannot carry: leave it in base64, or use @base64", what)

@@ -205,7 +205,9 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 			b := connectTo(t, Config{Brokers: []string{address}})
 			log := makeLog(t, b, false, "g")
 			settleTen(t, b, log, "g", 10)
-			c, at := shareGroupOf(t, address, topicNamed(t, b, log))
+			group := "share-" + newID()
+			c := shareGroupOf(t, address, group, topicNamed(t, b, log))
+			before := sharePosition(t, address, group)
 			want := 0
 			if stopped {
 				c.Close()
@@ -217,18 +219,17 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 			if err := r.runOnce(ctxOf(t)); stopped != errors.Is(err, errUnused) || !stopped && err != nil || b.Growing() != want {
 				t.Errorf("the removal says %v, and %d logs count as growing, want %d", err, b.Growing(), want)
 			}
-			if n := firstOf(t, b, log); n != at {
-				t.Errorf("the first record is %d, and the share group has settled those before %d", n, at)
+			// The broker stores the position lazily, so it may catch up with the acks while the remover runs.
+			if n, after := firstOf(t, b, log), sharePosition(t, address, group); n < before || n > min(after, 4) {
+				t.Errorf("the first record is %d; the share group acked 4, and its position went from %d to %d", n, before, after)
 			}
 		})
 	}
 }
 
-// shareGroupOf reads the topic with a share group, as another program would, and acks four records in two rounds. The second
-// result is the group's position on the broker, which may not include the last acks yet.
-func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64) {
+// shareGroupOf reads the topic with a share group, as another program would, and acks four records in two rounds.
+func shareGroupOf(t *testing.T, address, group, topic string) *kgo.Client {
 	t.Helper()
-	group, plain := "share-"+newID(), client(t, address)
 	set := kmsg.NewIncrementalAlterConfigsRequest()
 	of := kmsg.NewIncrementalAlterConfigsRequestResource()
 	of.ResourceType, of.ResourceName = kmsg.ConfigResourceTypeGroupConfig, group
@@ -236,10 +237,10 @@ func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64)
 	start.Name, start.Value = "share.auto.offset.reset", kmsg.StringPtr("earliest")
 	of.Configs = append(of.Configs, start)
 	set.Resources = append(set.Resources, of)
-	answer, err := set.RequestWith(ctxOf(t), plain)
+	answer, err := set.RequestWith(ctxOf(t), client(t, address))
 	must(t, err)
 	must(t, kerr.ErrorForCode(answer.Resources[0].ErrorCode))
-	c = client(t, address, kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())
+	c := client(t, address, kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.ShareMaxRecords(2), kgo.ShareMaxRecordsStrict())
 	for range 2 {
 		got := c.PollRecords(ctxOf(t), 2)
 		if got.Err() != nil || got.NumRecords() != 2 {
@@ -250,6 +251,13 @@ func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64)
 		}
 		must(t, c.FlushAcks(ctxOf(t)))
 	}
+	return c
+}
+
+// sharePosition waits until the broker has stored a position above 0 for a share group, and returns it.
+func sharePosition(t *testing.T, address, group string) (at int64) {
+	t.Helper()
+	plain := client(t, address)
 	await.For(t, "the share group's position", func() error {
 		r := kmsg.NewDescribeShareGroupOffsetsRequest()
 		g := kmsg.NewDescribeShareGroupOffsetsRequestGroup()
@@ -264,7 +272,7 @@ func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64)
 		}
 		return err
 	})
-	return c, at
+	return at
 }
 
 // By default, logs created by earlier releases keep acked records, and new logs delete them. Config.Settled overrides both.

@@ -122,22 +122,17 @@ func startProxiedPair(t *testing.T, logIsFar bool) (first *Backend, log string, 
 		return proxiedMember{subscribe(t, connectTo(t, c), log, "g", backend.Options{}).(*member), proxy}
 	}
 	cut, well = start(), start()
-	ps := well.group.b.peers
 	await.For(t, "both processes", well.inGroup(2))
-	ps.mu.Lock()
-	if ps.membership.leader(group.ID) == ps.membership.me {
+	if _, leader := groupOf(well.member); leader == idOf(well.member) {
 		cut, well = well, cut
 	}
-	ps.mu.Unlock()
 	return first, log, cut, well
 }
 
 func (m proxiedMember) inGroup(processes int) func() bool {
 	return func() bool {
-		ps := m.group.b.peers
-		ps.mu.Lock()
-		defer ps.mu.Unlock()
-		return len(ps.membership.members[m.group.entry.ID]) == processes
+		n, _ := groupOf(m.member)
+		return n == processes
 	}
 }
 

@@ -47,21 +47,29 @@ func (s *shared) join(b *Backend) {
 	s.processes, s.members = append(s.processes, b), append(s.members, all)
 }
 
-// spread returns an error unless the remaining processes lead equal numbers of partitions, give or take one. Each must lead the
-// partitions that are assigned to it, because two processes that stand in for each other are about to swap.
+// ledAsAssigned counts the partitions that one process's members lead. It returns an error unless those are the partitions assigned
+// to the process, because two processes that stand in for each other are about to swap.
+func ledAsAssigned(members []*member) (led int, err error) {
+	for partition, m := range members {
+		term, _ := m.Term()
+		if m.order.share.isOthers() == (term != 0) {
+			return 0, fmt.Errorf("partition %d has the term %d, against the assignment", partition, term)
+		}
+		if term != 0 {
+			led++
+		}
+	}
+	return led, nil
+}
+
+// spread returns an error unless the remaining processes lead equal numbers of partitions, give or take one.
 func (s *shared) spread() error {
 	var leads []int
 	led := 0
 	for process, members := range s.members {
-		n := 0
-		for partition, m := range members {
-			term, _ := m.Term()
-			if m.order.share.isOthers() == (term != 0) {
-				return fmt.Errorf("process %d has the term %d for partition %d, against the assignment", process, term, partition)
-			}
-			if term != 0 {
-				n++
-			}
+		n, err := ledAsAssigned(members)
+		if err != nil {
+			return fmt.Errorf("process %d: %w", process, err)
 		}
 		leads, led = append(leads, n), led+n
 	}
@@ -132,21 +140,11 @@ func (s *shared) announce(b *Backend) (subject string, err error) {
 
 // leadsOwnShare returns an error unless the one real process leads exactly the partitions assigned to it.
 func (s *shared) leadsOwnShare() error {
-	others := 0
-	for i, m := range s.members[0] {
-		h := share{of: &s.processes[0].spreads, key: s.log + "\x00g", partition: i, self: string(s.processes[0].holder)}
-		term, _ := m.Term()
-		if h.isOthers() == (term != 0) {
-			return fmt.Errorf("partition %d has the term %d", i, term)
-		}
-		if term == 0 {
-			others++
-		}
-	}
-	if others == 0 {
+	led, err := ledAsAssigned(s.members[0])
+	if led == s.partitions {
 		return errors.New("it leads all partitions")
 	}
-	return nil
+	return err
 }
 
 func TestAnAnnouncementThatIsNotRenewedIsRemoved(t *testing.T) {

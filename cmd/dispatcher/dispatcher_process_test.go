@@ -145,6 +145,16 @@ func (i *installation) launch(t testing.TB) io.Reader {
 // start starts a process, waits until it has printed its addresses, and returns the URL of the Sequence, workflow or Broker.
 func (i *installation) start(t testing.TB) string {
 	t.Helper()
+	url, ready := i.tryStart(t)
+	if !ready {
+		t.Fatal("the dispatcher ended before it was ready")
+	}
+	return url
+}
+
+// tryStart is like start, but reports false if the process ends before it is ready.
+func (i *installation) tryStart(t testing.TB) (url string, ready bool) {
+	t.Helper()
 	found := make(chan string, 1)
 	stdout := i.launch(t)
 	go func() {
@@ -158,15 +168,11 @@ func (i *installation) start(t testing.TB) string {
 		}
 	}()
 	select {
-	case url, ok := <-found:
-		if ok {
-			return url
-		}
-		t.Fatal("the dispatcher ended before it was ready")
+	case url, ready = <-found:
 	case <-time.After(patience):
 		t.Fatal("the dispatcher does not become ready")
 	}
-	return ""
+	return url, ready
 }
 
 // kill ends the process with SIGKILL, and returns once it is gone.

@@ -277,9 +277,8 @@ func TestNATSCluster_LosesNothingInAnUpgradeAndBack(t *testing.T) {
 		}
 		r.awaitStreams(want.String()+" retention", func(i *jetstream.StreamInfo) bool { return i.Config.Retention == want })
 	}
-	awaitPlacement(t, r.cluster)
 	r.dispatchers[1].binary = older
-	r.dispatchers[1].start(t)
+	r.dispatchers[1].startOlder(t)
 	run(0, newer, jetstream.InterestPolicy)
 	run(1, newer, jetstream.LimitsPolicy)
 	for _, fault := range append(nodeFaults, nodeFaults...) {
@@ -312,16 +311,24 @@ func TestNATSCluster_AProcessWaitsForItsElection(t *testing.T) {
 	})
 }
 
-// awaitPlacement waits until a new cluster can create a stream on all its nodes. The older release does not wait by itself.
-func awaitPlacement(t *testing.T, cluster brokertest.Cluster) {
-	js := cluster.Connect(t)
-	defer js.Conn().Close()
-	await.For(t, "all nodes", func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "probe", Replicas: len(cluster)})
-		return err
+// startOlder starts the older release on a new cluster, and returns its URL. That release exits while the cluster cannot place a
+// stream, so it is restarted as a supervisor would. A stream placed beforehand does not prove that the next one will be.
+func (i *installation) startOlder(t testing.TB) (url string) {
+	t.Helper()
+	const unavailable = "backend unavailable"
+	await.For(t, "the cluster to place the older release's streams", func() (ready bool) {
+		before := i.stderr.count(unavailable)
+		if url, ready = i.tryStart(t); ready {
+			return true
+		}
+		i.kill() // waits until its stderr is read
+		if i.stderr.count(unavailable) == before {
+			t.Fatal("the older release ended, and not because of the cluster")
+		}
+		t.Log("the older release found the cluster unavailable, and is restarted")
+		return false
 	})
+	return url
 }
 
 // The test logs the throughput of an older release (interest retention) and of this build. Each run gets a new cluster.
@@ -339,8 +346,11 @@ func TestNATSCluster_RateBesideInterestRetention(t *testing.T) {
 {apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {backend: nats,
   nats: '{url: "%s", replicas: 3}'}}`, cluster.URL()), "")
 			r.binary = builds[build]
-			awaitPlacement(t, cluster)
-			r.sender = send(t, r.start(t), 0, events, clients)
+			start := r.start
+			if build == 0 {
+				start = r.startOlder
+			}
+			r.sender = send(t, start(t), 0, events, clients)
 			began := time.Now()
 			awaitAll(t, r.sender, r.end)
 			seconds[build] += time.Since(began).Seconds()

@@ -59,6 +59,7 @@ func TestDispatcher_FlowsDoWhatTheModelSays(t *testing.T) {
 		Bubble(t, "a held flow returns, and gets a new address", func(t *testing.T) { history(t, 9359) })
 		Bubble(t, "a repeat is accepted while the payload store is away", func(t *testing.T) { history(t, 9563) })
 		Bubble(t, "the last run ends while the payload store is away", func(t *testing.T) { history(t, 8584) })
+		Bubble(t, "an ack is lost after an event has taken a new order", func(t *testing.T) { history(t, 5601) })
 	}
 }
 

@@ -139,6 +139,22 @@ type Place struct {
 	Redriven bool
 	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
+	// Chosen is the flow version whose step order another copy of the event has already taken, if any. See View.Reordered.
+	Chosen Steps
+}
+
+func (p Place) hasJustEntered() bool {
+	return p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled
+}
+
+// Reordered returns the Sequence's current version, if an edit has reordered the steps while the event at p waited for the first one.
+// Otherwise it returns "". Such an event may take either order, so its copies have to agree on one.
+func (v *View) Reordered(p Place) Steps {
+	r := v.rows[p.Step.rowKey()]
+	if r == nil || !r.complete || r.parallel || !p.hasJustEntered() || keepsOrder(r.fates(p.Way.Order(), r.sums)) {
+		return ""
+	}
+	return r.sums
 }
 
 // Turn says where an event continues after its flow was edited.
@@ -174,11 +190,14 @@ func (v *View) Turn(p Place) (Turn, error) {
 	if r == nil || !r.complete {
 		return Turn{}, ErrHalfEdited
 	}
-	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // the event has just entered the flow
+	if p.Chosen != "" {
+		p.Way = p.Way.following(p.Chosen)
+	}
+	if p.hasJustEntered() {
 		switch newest := p.Way.following(r.sums); {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
-		case !p.Redelivered && !p.Redriven:
+		case !p.Redelivered && !p.Redriven && p.Chosen == "":
 			// No step has seen the event yet, so it can take the new step order. The event must be stored again for this choice to survive
 			// a crash, and Same=false requests that. On an ordered channel we do not store it again, because later events would overtake
 			// it.

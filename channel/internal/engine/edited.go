@@ -40,7 +40,7 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	way := t.noteVersion(s)
 	switch {
 	case !t.recallVersions(s, way):
-		return Outcome{Verdict: OthersAway}
+		return t.awaitStore(s)
 	case s.Unedited(t.at.Steps, way) && !t.at.answerSeeksRoute(s):
 		return Outcome{}
 	case s.StoppedHere() && t.at.legInSideLog() == flow.ToStep:
@@ -178,20 +178,15 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 		return o
 	}
 	at := t.at
-	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
-	// When an edit reorders the steps, View.Turn keeps a redelivered event on the old route. There it could overtake older events that took
-	// the new route. So if events must stay in order per key, do not tell Turn about the redelivery.
-	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s)
-	switch {
-	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
+	p := t.placeAt(s)
+	if at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "" { // an older release stored this answer without a flow version
 		if o, left := t.followReply(s, p.Way); left {
 			return o
 		}
-		fallthrough // an older release stored this answer without a flow version; route it like any other answer
-	case at.Leg == flow.ToReply:
-		p.Standing = flow.HasAnswer
-	case !at.Tried.None():
-		p.Standing = flow.Called
+	}
+	if err := t.agreeOnOrder(&p); err != nil {
+		t.r.eng.Warner.SayStoreAway(s.UID, "to choose the order of their steps after an edit", err)
+		return t.awaitStore(s)
 	}
 	turn, err := t.view.Turn(p)
 	switch {
@@ -223,6 +218,21 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 		t.hops.reportHalt(s, flow.WayEnded)
 	}
 	return AnsweredWith(answer).At(turn.Step, next)
+}
+
+// placeAt returns the position of the task's event at s, a step of a Sequence.
+func (t *task) placeAt(s *flow.Step) flow.Place {
+	p := flow.Place{Step: s, Steps: t.at.Steps, Way: flow.WayOf(t.at.Event), Redriven: t.in.view().IsRedriven()}
+	// When an edit reorders the steps, View.Turn keeps a redelivered event on the old route. There it could overtake older events that took
+	// the new route. So if events must stay in order per key, do not tell Turn about the redelivery.
+	p.Redelivered = t.in.rec.Redelivered && !t.keepsOrderAt(s)
+	switch {
+	case t.at.Leg == flow.ToReply:
+		p.Standing = flow.HasAnswer
+	case !t.at.Tried.None():
+		p.Standing = flow.Called
+	}
+	return p
 }
 
 // followReply routes a stored answer that does not say which flow version it follows. If the answer is leaving the Sequence, it returns the

@@ -20,7 +20,7 @@ func (t *task) checkCutOffCall(s *flow.Step) Outcome {
 		return Outcome{}
 	}
 	if s.Part.Flow != "" && !t.recallVersions(s, way) {
-		return Outcome{Verdict: OthersAway}
+		return t.awaitStore(s)
 	}
 	for n, former := range s.FormerSteps(at.Steps, way) {
 		replaced := n == 0 && (former.Now == nil || former.Now.Identity() != former.Identity)

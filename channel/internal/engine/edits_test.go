@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
@@ -221,6 +222,43 @@ func TestEdits_AnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 			w.Edit(tt.after)
 			if got := routesOf(w); got != tt.want {
 				t.Errorf("the event has gone %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+// A waiting event takes a new order by being stored again. If a crash then loses the ack of its first record, there are two copies.
+func TestEdits_CopiesOfAnEventAgreeOnTheOrderOfSteps(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before, after, want string
+		outage              time.Duration
+	}{
+		"the first copy took the new order":            {"cba", "cba", "cba cba", 0},
+		"the steps are reordered again":                {"cba", "bac", "cba cba", 0},
+		"the payload store is down":                    {"cba", "cba", "cba cba", time.Hour},
+		"the first copy began before the edit":         {"abc", "cba", "abc abc", 0},
+		"it began before, and the store is down after": {"abc", "cba", "abc abc", time.Hour},
+	} {
+		Bubble(t, name, func(t *testing.T) {
+			losesAck := faultbackend.Script(faultbackend.Rule{Op: faultbackend.Ack, First: 1, Fault: faultbackend.Fault{Do: faultbackend.Drop}})
+			w := NewPayloadWorld(t, func(c *channel.Config) { c.Backend = faultbackend.New(c.Backend, losesAck) })
+			defer w.Stop()
+			edits := EditWorld{World: w.World}
+			edits.Heal("abc")
+			w.Step("http://end", Accept)
+			w.Apply(Pausing(Steps("abc", egress.Policy{}), "u0")...)
+			w.Publish("c0", NewEvent("1"))
+			edits.Edit(tt.before)
+			w.Sleep(time.Second)
+			if w.Crash(); tt.outage > 0 {
+				w.Blobs.Down(claimcheck.ErrUnavailable)
+			}
+			w.Start(func(c *channel.Config) { c.Claims = w.Claims })
+			edits.Edit(tt.after)
+			w.Sleep(tt.outage)
+			w.Blobs.SetPlan(nil)
+			if got := routesOf(edits); got != tt.want {
+				t.Errorf("the copies have gone %q, want %q", got, tt.want)
 			}
 		})
 	}

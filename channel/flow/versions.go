@@ -180,7 +180,8 @@ func (v *View) Recall(s *Step, seen []Version) {
 	if len(own) == 0 {
 		return
 	}
-	if newest := lastIndex(seen, own[len(own)-1].Steps); newest >= 0 {
+	newest := lastIndex(seen, own[len(own)-1].Steps)
+	if newest >= 0 {
 		seen = seen[:newest+1] // ignore later edits, which have not reached this process yet
 		if !slices.ContainsFunc(own, func(v Version) bool { return lastIndex(seen, v.Steps) < 0 }) && len(seen) >= len(own) {
 			r.setVersions(seen)
@@ -190,6 +191,9 @@ func (v *View) Recall(s *Step, seen []Version) {
 	// Merge the two histories. For example, their [v1 v2 v3] and our [v2 v3 v4] give [v1 v2 v3 v4].
 	for n := len(own); n > 0; n-- {
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
+			if newest < 0 && !slices.ContainsFunc(own[n:], func(v Version) bool { return lastIndex(seen[len(upTo):], v.Steps) >= 0 }) {
+				upTo = seen // nobody has noted our last edits yet, so they follow those that we missed: our [v2 v4] gives [v1 v2 v3 v4] too
+			}
 			r.setVersions(slices.Concat(upTo, own[n:]))
 			return
 		}

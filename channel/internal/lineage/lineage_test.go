@@ -68,6 +68,8 @@ func TestAProcessLearnsTheVersionsThatOthersHaveSeen(t *testing.T) {
 		"a writer has started late":          {[]string{"ab ay", "ay axy"}, "axy", "ab ay axy"},
 		"a writer has missed one":            {[]string{"ab ay axy", "ab axy xy"}, "xy", "ab ay axy xy"},
 		"it has missed one, and is ahead":    {[]string{"ab ay axy"}, "ab axy xy", "ab ay axy xy"},
+		"it has missed the last noted one":   {[]string{"ab ay axy"}, "ab ay xy", "ab ay axy xy"},
+		"a writer has missed that one":       {[]string{"ab ay axy", "ab ay xy"}, "xy", "ab ay axy xy"},
 		"an edit was undone":                 {[]string{"ab ay", "ab ay ab"}, "ab", "ab ay ab"},
 		"nobody has seen the last edit come": {[]string{"ab ay"}, "axy", "ab ay axy"},
 	} {

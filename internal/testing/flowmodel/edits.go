@@ -83,6 +83,16 @@ func (t *tree) edit(r *rand.Rand) {
 	}
 }
 
+// waitsDiffer reports whether an edit has added or removed a step that answers late.
+func (t *tree) waitsDiffer() bool {
+	for _, x := range t.extras {
+		if x.manner == late && !x.lasting {
+			return true
+		}
+	}
+	return false
+}
+
 // Edit makes a random change to one Sequence, and returns the new YAML of all flows.
 func (h *History) Edit(r *rand.Rand) (yaml string) {
 	h.mu.Lock()

@@ -346,6 +346,9 @@ func (h *History) compare(orders []*order) error {
 		}
 	}
 	for key, c := range h.calls {
+		if h.tree.waitsDiffer() && c.counted <= len(c.links) {
+			continue // a link is derived from the wait before it, so copies that have passed different waits have a link each
+		}
 		if o := h.orders[c.order]; c.counted > 1 && (h.tree.deduplicate || c.counted > o.posts) {
 			h.fault("%d answers have counted for %v, with the key %s", c.counted, c.effect, key)
 		}

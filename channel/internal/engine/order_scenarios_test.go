@@ -440,27 +440,67 @@ func wantInOrder(w *World, step string, skip int) (n int) {
 	return n
 }
 
+// orderedEdits returns a function that applies a version of an ordered Sequence, given as its steps' letters.
+func orderedEdits(w EditWorld, chained bool) func(letters string) {
+	var table []*channel.Channel
+	return func(letters string) {
+		next := Steps(letters, egress.Policy{Retry: 100, Delay: 5 * time.Second, Backoff: egress.Linear})
+		next[len(next)-1].Subscriptions[0].Reply = ToURL("end")
+		for _, c := range next {
+			if c.Ordered = true; chained {
+				c.ShortCircuit = channel.Always
+			}
+		}
+		for _, c := range table[min(len(next), len(table)):] {
+			lost := *c
+			lost.Draining, next = true, append(next, &lost)
+		}
+		table = next
+		w.Apply(table...)
+	}
+}
+
+// The edit comes while steps take seconds, so older events of a key are at later steps, and have to move first.
+func TestOrder_AnEditDiscardsNoAnswer(t *testing.T) {
+	edits := []string{"ad", "a", "d", "ab", "abd", "cd", "ae", "de", "dc"}
+	Simulate(t, uint64(12*len(edits)), func(t *testing.T, seed uint64) {
+		w, r := NewEditWorld(t, 500), rand.New(rand.NewPCG(seed, 0))
+		defer w.Stop()
+		for _, letter := range "abcde" {
+			w.Step("http://"+string(letter), After(time.Duration(r.IntN(4000))*time.Millisecond, Reply(func(in *event.Event) *event.Event {
+				out := *in
+				out.Type += string(letter)
+				return &out
+			})))
+		}
+		apply, n := orderedEdits(w, r.IntN(2) == 0), 1+r.IntN(12)
+		apply("abcde")
+		for i := range n {
+			w.Publish("c0", Keyed(fmt.Sprintf("%03d", i), fmt.Sprint(r.IntN(2))))
+			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
+		}
+		apply(edits[int(seed)%len(edits)])
+		time.Sleep(10 * time.Minute)
+		if got := wantInOrder(w.World, "end", 0); got != n {
+			t.Errorf("%d of %d events have ended in order", got, n)
+		}
+		called := make(map[string]string)
+		for _, c := range w.Calls {
+			if step := strings.TrimPrefix(c.URL, "http://"); step != "end" {
+				called[c.Event.ID] += step
+			} else if got := c.Event.Type[1:]; got != called[c.Event.ID] {
+				t.Errorf("event %s has ended with the answers of %q, after calls of %q", c.Event.ID, got, called[c.Event.ID])
+			}
+		}
+	})
+}
+
 func TestOrder_SurvivesEdits(t *testing.T) {
 	edits := []string{"xabc", "axbc", "abxc", "bc", "ac", "ab", "c", "axc", "acb", "cab", "bac", "cba", "xabc abc", "xabc yxabc", "bc c", "bc abc"}
 	Simulate(t, uint64(3*len(edits)), func(t *testing.T, seed uint64) {
 		w, r, n := NewEditWorld(t, 500), rand.New(rand.NewPCG(seed, 0)), 0
 		defer func() { w.Stop() }()
-		var table []*channel.Channel
-		apply := func(letters string) {
-			next := Steps(letters, egress.Policy{Retry: 100, Delay: 5 * time.Second, Backoff: egress.Linear})
-			next[len(next)-1].Subscriptions[0].Reply = ToURL("end")
-			for _, c := range next {
-				if c.Ordered = true; seed%3 == 0 {
-					c.ShortCircuit = channel.Always
-				}
-			}
-			for _, c := range table[min(len(next), len(table)):] {
-				lost := *c
-				lost.Draining, next = true, append(next, &lost)
-			}
-			table = next
-			w.Apply(table...)
-		}
+		apply := orderedEdits(w, seed%3 == 0)
 		post := func() {
 			for range 6 {
 				n++

@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
 // When an ordered Sequence is edited, a stored event may be in the wrong step's log, and have to move. We call such an event a stray.
@@ -34,6 +35,9 @@ const (
 	minStrayPause = ShortWait + editPoll
 	maxStrayPause = 15 * time.Second
 )
+
+// maxAnswerWait limits how long an answer waits for strays in a suspended runner, which holds up the partition's other keys meanwhile.
+const maxAnswerWait = time.Minute
 
 // strays caches which keys have stray events: events that a flow edit may have left in the wrong step's log. See findStrays.
 type strays struct {
@@ -69,6 +73,19 @@ func inOrderedSequence(s *flow.Step) bool {
 // awaitStrays keeps a key's events in order after a flow edit. The edit may have left older events with the same key in the wrong step's
 // log. Until they have moved, awaitStrays tells the task to wait. Otherwise it returns the zero Outcome.
 func (t *task) awaitStrays(s *flow.Step) Outcome {
+	o, began := t.checkStrays(s), time.Now()
+	// An edit that shortens the Sequence suspends the runners of the lost positions, which then cannot queue an answer. So the answer waits
+	// here, like a call that takes longer. Giving its record back would discard it.
+	for o.Verdict != Undecided && t.at.Leg == flow.ToReply && t.queue.orderAt(s).main.suspended.Load() {
+		if time.Since(began) > maxAnswerWait || t.r.eng.fetching.Err() != nil || !sleep.For(t.r.work, editPoll) {
+			break
+		}
+		o = t.checkStrays(s)
+	}
+	return o
+}
+
+func (t *task) checkStrays(s *flow.Step) Outcome {
 	if !t.keepsOrderAt(s) {
 		return Outcome{}
 	}
@@ -114,6 +131,10 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 		}
 	}
 	slices.SortFunc(steps, func(a, b *flow.Step) int { return a.Part.Number - b.Part.Number })
+	ctx := t.r.session
+	if t.at.Leg == flow.ToReply {
+		ctx = t.r.work // an answer outlasts its runner's session: see awaitStrays
+	}
 	defer func() { // another process may have moved a stray into one of the logs
 		for _, at := range steps {
 			if o := t.r.eng.chains.orderOf(at.Channel, t.in.rec.Key); o != nil && at.UID != s.UID {
@@ -132,7 +153,7 @@ func (t *task) findStrays(s *flow.Step) map[uint32]bool {
 				continue
 			}
 			for _, in := range []sidelog.Source{{Group: g, Name: backend.Partition(g.Log, partition)}, {Group: g, Name: sidelog.Name(at, queues), Purpose: queues}} {
-				for rec, err := range t.r.eng.Sides.Unsettled(t.r.session, in, backend.Position{}) {
+				for rec, err := range t.r.eng.Sides.Unsettled(ctx, in, backend.Position{}) {
 					if err != nil {
 						return nil
 					}

@@ -1,6 +1,7 @@
 package channel_test
 
 import (
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -172,7 +173,7 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 }
 
 // returnWithNewUIDs recreates deleted flows with new UIDs, as the Kubernetes controller does. It moves each old subscription's
-// records to a temporary log, and from there to the new subscription of the same name.
+// records to a paused channel, and from there to the new subscription of the same name.
 func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	ctx, held := s.t.Context(), make(map[string]records.Group)
 	for _, c := range former.Channels {
@@ -188,12 +189,13 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	}
 	var now *channel.Table
 	s.change(func() {
-		s.removal, s.generation = modelRemoval{}, s.generation+1
+		s.removal, s.generation, s.holding = modelRemoval{}, s.generation+1, slices.Collect(maps.Values(held))
 		for _, c := range former.Channels {
 			delete(s.places, c.LogName())
 		}
 		now = s.table()
 	})
+	var moved []string
 	for _, c := range now.Channels {
 		for _, sub := range c.Subscriptions {
 			from, was := held[c.LogName()+" "+sub.Name]
@@ -202,8 +204,12 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 			}
 			back := records.Move{From: from, To: records.Group{Log: c.LogName(), Name: sub.UID}, Purpose: channel.HeldPurpose}
 			s.must(back.Run(ctx, s.admin))
-			s.must(s.admin.DeleteLog(ctx, back.From.Log))
+			moved = append(moved, from.Log)
 		}
+	}
+	s.change(func() { s.holding = nil })
+	for _, log := range moved {
+		s.must(s.admin.DeleteLog(ctx, log))
 	}
 }
 

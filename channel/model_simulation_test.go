@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -81,8 +83,9 @@ type modelSystem struct {
 	generation int            // part of each UID; grows when flows are recreated
 	served     *channel.Table
 	removal    modelRemoval
-	paused     map[string]int // keyed by the subscription's full name
-	home       string         // the backend on which all logs should be
+	holding    []records.Group // the paused channels from which events move back to their recreated flows
+	paused     map[string]int  // keyed by the subscription's full name
+	home       string          // the backend on which all logs should be
 	places     map[string]swapbackend.Place
 	moving     bool
 
@@ -267,6 +270,12 @@ func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
 		for _, sub := range c.Subscriptions {
 			sub.Paused = s.paused[sub.FullName()] > 0
 		}
+	}
+	for _, log := range s.holding {
+		namespace, name, _ := strings.Cut(log.Log, "/")
+		all.Channels = append(all.Channels, &channel.Channel{Namespace: namespace, Name: name, Subscriptions: []*channel.Subscription{{
+			UID: log.Name, Namespace: namespace, Name: name, Paused: true, Subscriber: &egress.Target{URL: "http://held.invalid"},
+		}}})
 	}
 	return all
 }

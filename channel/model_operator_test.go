@@ -179,6 +179,9 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	for _, c := range former.Channels {
 		for _, sub := range c.Subscriptions {
 			to := records.Group{Log: c.Namespace + "/held-" + sub.UID, Name: sub.UID}
+			s.control.Lock()
+			s.place(to.Log, swapbackend.Place{Home: s.home})
+			s.control.Unlock()
 			_, err := s.admin.EnsureLog(ctx, backend.Log{Name: to.Log})
 			s.must(err)
 			s.must(s.admin.EnsureGroup(ctx, to.Log, backend.Group{Name: to.Name}))

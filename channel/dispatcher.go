@@ -119,7 +119,7 @@ func (d *Dispatcher) hooks() engine.Hooks {
 		Recorder:      d.recording,
 		Waker:         d.waker,
 		Notes:         func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
-		OfferLink:     func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.links.OfferLink(t, s) },
+		OfferLink:     func(t engine.Task, s *flow.Step) (engine.StepLink, engine.Outcome) { return d.links.OfferLink(t, s) },
 		Admit: func(t engine.Task, s *flow.Step) (engine.Permit, engine.Outcome) {
 			return d.waits.Admit(t, t.Writer(), s)
 		},

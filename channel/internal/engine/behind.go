@@ -25,6 +25,8 @@ const (
 	// has the newer flow version. Also, a longer delay would need a new log to wait in, and other processes take seconds to discover it.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
+	// maxUnknownVersionWait is far longer than an edit takes to reach all dispatchers of a cluster.
+	maxUnknownVersionWait = 2 * time.Minute
 )
 
 // ShareVersions announces the new table's flow versions to other processes. Call it before that table replaces the former one.
@@ -77,7 +79,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if !t.r.eng.Versions.InUse() {
 		return Outcome{}
 	}
-	eng, at := t.r.eng, t.at
+	at := t.at
 	switch {
 	case at.Leg == flow.ToDeadLetter, at.Leg == flow.ToSpill, at.Leg == flow.ToStep && s.StoppedHere():
 		return Outcome{}
@@ -95,6 +97,24 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due
 	}
+	return t.awaitNewer(s, e)
+}
+
+// awaitOtherVersion is like awaitVersion, for a flow version that does not come from the task's own record.
+func (t *task) awaitOtherVersion(s *flow.Step, version flow.Steps) Outcome {
+	switch {
+	case t.r.eng.Versions.InUse():
+		return t.awaitNewer(s, lineage.Event{Steps: version, Received: t.in.received})
+	// On a cluster, versions have no shared order. An unknown one may be long gone rather than on its way, so the wait is limited.
+	case !t.view.Knows(s, version) && time.Since(t.in.received) < maxUnknownVersionWait:
+		return waitFor(action{wait: behindPauseEarly, stuck: true, stays: true})
+	}
+	return Outcome{}
+}
+
+// awaitNewer makes the task wait if e describes a newer flow version than this process's. Otherwise it returns Undecided.
+func (t *task) awaitNewer(s *flow.Step, e lineage.Event) Outcome {
+	eng, at := t.r.eng, t.at
 	if !eng.Versions.IsNewer(t.r.work, t.view, s, e) {
 		return Outcome{}
 	}

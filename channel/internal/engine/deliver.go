@@ -92,10 +92,9 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	}
 	var link StepLink
 	if s.AnswersWithin > 0 {
-		var err error
-		if link, err = t.r.eng.hooks.OfferLink(Task{t}, s); err != nil {
-			t.r.eng.Warner.SayStoreAway(s.UID, "to open their links", err)
-			return Outcome{Verdict: StoreAway}
+		var o Outcome
+		if link, o = t.r.eng.hooks.OfferLink(Task{t}, s); o.Verdict != Undecided {
+			return o
 		}
 	}
 	o, res := t.call(s, link)

@@ -32,8 +32,9 @@ type Hooks struct {
 
 	// Notes returns the history recorder for a task at step s. If it returns nil, it is called again at the next step.
 	Notes func(t Task, s *flow.Step, e *event.Event) Notes
-	// OfferLink returns the callback URL for an attempt at a step that may answer late, or nil. Errors come from the payload store.
-	OfferLink func(Task, *flow.Step) (StepLink, error)
+	// OfferLink returns the callback URL for an attempt at a step that may answer late, or nil. Unless the Outcome is Undecided,
+	// the step must not be called yet.
+	OfferLink func(Task, *flow.Step) (StepLink, Outcome)
 	// Admit returns a permit to call a step that has a per-key limit, or else an Outcome that makes the event wait.
 	Admit func(Task, *flow.Step) (Permit, Outcome)
 	// CountWaiting returns how many runs wait at a subscription: for a late answer, in a join, and for a per-key limit.
@@ -172,7 +173,7 @@ func (r Hooks) withDefaults() Hooks {
 	r.Recorder = cmp.Or[Recorder](r.Recorder, noHooks{})
 	r.Waker = cmp.Or[Waker](r.Waker, noHooks{})
 	if r.OfferLink == nil {
-		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
+		r.OfferLink = func(Task, *flow.Step) (StepLink, Outcome) { return nil, Outcome{} }
 	}
 	if r.Admit == nil {
 		r.Admit = func(Task, *flow.Step) (Permit, Outcome) { return nil, Outcome{} }

@@ -51,6 +51,11 @@ func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 // BeforeAttempt checks the event's retry state before a call to s. It returns Undecided if the call should be made now: see retry.go.
 func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
 
+// AwaitVersion makes the task wait if this process has yet to get the given version of s's flow. Otherwise it returns Undecided.
+func (t Task) AwaitVersion(s *flow.Step, version flow.Steps) Outcome {
+	return t.t.awaitOtherVersion(s, version)
+}
+
 // TaskBudget charges memory to a task.
 type TaskBudget Task
 

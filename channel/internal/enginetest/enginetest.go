@@ -103,6 +103,8 @@ func (t *Task) At() engine.LegState       { return t.State }
 func (t *Task) SetEvent(e *event.Event)   { t.State.Event = e }
 func (t *Task) Chain() *engine.Chain      { return &t.chain }
 
+func (t *Task) AwaitVersion(*flow.Step, flow.Steps) engine.Outcome { return engine.Outcome{} }
+
 func (t *Task) Checkpoint(_ string, mark func() error) { t.Mark = mark }
 
 // Reporter is a no-op fake of engine.TaskReporter.

@@ -76,6 +76,7 @@ type Task interface {
 	At() engine.LegState
 	SetEvent(*event.Event)
 	Chain() *engine.Chain
+	AwaitVersion(*flow.Step, flow.Steps) engine.Outcome
 }
 
 // TaskBudget accounts for the memory of the events that a task reads from a join.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
@@ -111,6 +113,56 @@ func TestEdits_AnEventDoesNotRepeatAWaitThatItHasPassed(t *testing.T) {
 			if calls := append(w.Called("http://v"), w.Called("http://b0")...); len(calls) != 1 {
 				t.Errorf("want one call of the step that it has passed, got %+v", calls)
 			}
+			w.WantLetters()
+		})
+	}
+}
+
+// A crash repeats an event that already waits at a position which an edit has added. The copy meets a process that lacks the edit.
+func TestEdits_AnOutdatedProcessDoesNotStartASecondWait(t *testing.T) {
+	for name, tt := range map[string]struct{ sharesVersions, answered bool }{
+		"on a cluster, before the answer": {false, false},
+		"on a cluster, after the answer":  {false, true},
+		"with files, before the answer":   {true, false},
+		"with files, after the answer":    {true, true},
+	} {
+		Bubble(t, name, func(t *testing.T) {
+			losesAck := faultbackend.Script(faultbackend.Rule{Op: faultbackend.Ack, First: 1, Fault: faultbackend.Fault{Do: faultbackend.Drop}})
+			w := NewPayloadWorld(t, func(c *channel.Config) { c.Backend = faultbackend.New(c.Backend, losesAck) })
+			defer w.Stop()
+			w.Step("http://x", PassOn(0))
+			w.Step("http://a", PassOn(0))
+			w.Step("http://w", Accept)
+			w.Step("http://z", Accept)
+			former := new(channel.Table)
+			apply := func(channels []*channel.Channel) {
+				next := &channel.Table{Channels: channels}
+				if flow.Remember(former, next); tt.sharesVersions {
+					w.Dispatcher.ShareVersions(t.Context(), former, next)
+				}
+				w.Apply(channels...)
+				former = next
+				w.Sleep(time.Second)
+			}
+			apply(Pausing(Lettered("wz"), "u0"))
+			w.Publish("c0", NewEvent("1"))
+			apply(Lettered("xawz"))
+			link := w.Links("http://w")[0]
+			if tt.answered {
+				w.Answer(link, NewEvent("late"))
+			}
+			w.Crash()
+			w.Start(func(c *channel.Config) { c.Claims = w.Claims })
+			former = new(channel.Table)
+			apply(Lettered("wz"))
+			w.Sleep(time.Minute)
+			apply(Lettered("xawz"))
+			if w.Sleep(time.Minute); !tt.answered {
+				w.Answer(link, NewEvent("late"))
+			}
+			w.Sleep(time.Hour)
+			w.WantCalls("http://w", 2)
+			w.WantAt("http://z", "late[]")
 			w.WantLetters()
 		})
 	}

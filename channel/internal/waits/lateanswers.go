@@ -46,9 +46,9 @@ func (l *stepLink) Attach(req *egress.Request) {
 
 // OfferLink opens the link for the next call to s, and saves its key in the task's event. It returns nil if there is no payload
 // store, because links are signed with that store's keys.
-func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
+func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, engine.Outcome) {
 	if links.Claims == nil {
-		return nil, nil
+		return nil, engine.Outcome{}
 	}
 	run, l := flow.ContextOf(t.At().Event), &stepLink{links: links, task: t, step: s}
 	var known bool
@@ -57,15 +57,26 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
 	l.Wait.HostAt(s)
-	if err := links.Offer(t.Context(), t.View(), s, &l.LinkOffer, s.AnswersWithin); err != nil {
-		return nil, err
+	earlier, err := links.Wait(t.Context(), l.Key)
+	// A copy of the event may wait at a position from an edit that this process lacks. A second wait elsewhere would never be answered.
+	if err == nil && earlier != nil && earlier.host(t.View()) == nil {
+		if o := t.AwaitVersion(s, earlier.Steps); o.Verdict != engine.Undecided {
+			return nil, o
+		}
+	}
+	if err == nil {
+		err = links.offerAfter(t.Context(), t.View(), s, &l.LinkOffer, s.AnswersWithin, earlier)
+	}
+	if err != nil {
+		links.Logger.SayStoreAway(s.UID, "to open their links", err)
+		return nil, engine.Outcome{Verdict: engine.StoreAway}
 	}
 	if !known {
 		run.Late.Key = strings.ToUpper(l.Key.String()) // upper case marks the current link format: see needsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
 	l.LinkURL = links.URL(s, run.Late.Key)
-	return l, nil
+	return l, engine.Outcome{}
 }
 
 // CloseLink closes e's answer link, if any, and returns e without the link. Call CloseLink when step s answers immediately or

@@ -147,6 +147,11 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 	if err != nil {
 		return err
 	}
+	return links.offerAfter(ctx, view, s, l, within, earlier)
+}
+
+// offerAfter is Offer for a caller that has loaded the link's wait note, which may be nil.
+func (links *Links) offerAfter(ctx context.Context, view *flow.View, s *flow.Step, l *LinkOffer, within time.Duration, earlier *LinkWait) error {
 	v, err := links.verdict(ctx, s, l.Key)
 	if err == nil && v.State == linkUnused { // reopen: the step is called again, e.g. after a crash, and may return 202 this time
 		v = linkVerdict{}

@@ -46,9 +46,9 @@ func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) 
 			Engine: eng, Links: links, Runs: noCancellations{},
 		})
 		task := enginetest.NewTask(t, eng, s, "1")
-		offered, err := links.OfferLink(task, s)
-		if err != nil {
-			t.Fatal(err)
+		offered, o := links.OfferLink(task, s)
+		if o.Verdict != engine.Undecided {
+			t.Fatalf("the task goes on with %+v", o)
 		}
 		req := &egress.Request{Target: s.Subscriber, Event: task.State.Event}
 		offered.Attach(req)

@@ -58,7 +58,7 @@ func open(c Config, e Engine) (*Replica, error) {
 	return r, nil
 }
 
-// serve runs a replica until stop is called. The replica's channel n/c delivers to the given subscriber URL.
+// serve runs a replica until stop is called, and returns once it is ready. Its channel n/c delivers to the given subscriber URL.
 func serve(t *testing.T, c Config, e Engine, subscriber string) (r *Replica, stop context.CancelFunc, done <-chan error) {
 	t.Helper()
 	r, err := open(c, e)
@@ -91,6 +91,7 @@ func serve(t *testing.T, c Config, e Engine, subscriber string) (r *Replica, sto
 		stop()
 		http.DefaultClient.CloseIdleConnections()
 	})
+	await.For(t, "the replica to be ready", r.ready.begun.Load)
 	return r, stop, ended
 }
 

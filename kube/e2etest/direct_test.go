@@ -68,12 +68,7 @@ func (s *scene) withoutGateway() {
 	if err := scale(0); err != nil {
 		s.t.Fatal(err)
 	}
-	await.For(s.t, "the gateway to end", func() error {
-		if n := len(s.pods(gatewayNamespace, "app="+gatewayName)); n > 0 {
-			return fmt.Errorf("%d pods run", n)
-		}
-		return nil
-	})
+	s.ended(gatewayNamespace, "app="+gatewayName)
 }
 
 // toLatest is a traffic spec that sends all requests to the latest revision.

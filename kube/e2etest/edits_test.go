@@ -102,7 +102,7 @@ func (f *flow) setSteps(shortCircuit, steps string) {
 func (s *scene) takeDown(step string) {
 	s.t.Helper()
 	s.delete("apps/v1", "Deployment", step)
-	await.For(s.t, "the pod of "+step+" to end", func() bool { return len(s.pods(s.ns, "app="+step)) == 0 })
+	s.ended(s.ns, "app="+step)
 }
 
 // stopWithSink stops the client, and waits until each accepted event has reached the collector. A dead letter fails the test.

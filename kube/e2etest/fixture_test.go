@@ -282,6 +282,18 @@ func (s *scene) rolledOutIn(ns, deployment string) {
 	})
 }
 
+// ended waits until no pod in ns matches a label selector. Unlike pods, it counts terminating pods, because they still answer.
+func (s *scene) ended(ns, label string) {
+	s.t.Helper()
+	await.For(s.t, "the pods "+label+" to end", func() error {
+		l, err := s.kube.CoreV1().Pods(ns).List(s.ctx, metav1.ListOptions{LabelSelector: label})
+		if err == nil && len(l.Items) > 0 {
+			return fmt.Errorf("%s is still there", l.Items[0].Name)
+		}
+		return err
+	})
+}
+
 // pods lists the pods in ns that match a label selector.
 func (s *scene) pods(ns, label string) []corev1.Pod {
 	s.t.Helper()

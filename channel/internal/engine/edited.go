@@ -311,7 +311,12 @@ func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
 	}
-	if o.Verdict != Answered || o.Answer == nil || s.Join != nil {
+	switch {
+	case o.Verdict != Answered || o.Answer == nil:
+		return nil, o
+	case s.Part.Filter: // its answer must not open the branch that now has its position, so let followBranch decide, as for a stored answer
+		return nil, Outcome{Verdict: AnswerIsBack, Answer: Inherit(s, t.at.Event, o.Answer)}
+	case s.Join != nil:
 		return nil, o
 	}
 	heir, wanted := s.Heir(t.at.Steps, flow.WayOf(t.at.Event))

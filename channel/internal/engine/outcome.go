@@ -41,7 +41,7 @@ const (
 	MustBeStored                  // the event must be stored in its step's log before it continues
 	Delayed                       // the event is scheduled for a later time
 	CannotBeStored                // the event is too large for its step's log
-	AnswerIsBack                  // a pod could not hand the answer to the next step
+	AnswerIsBack                  // the answer cannot go straight to the next step: a pod returned it, or its branch is gone
 	StepMoved                     // the flow changed: continue at the step's new subscription without moving the record
 	InputNotKept                  // the step's input is needed but was not kept, so the chain runs again
 	StepGone                      // the step or its join has left the table

@@ -250,3 +250,100 @@ func TestJoin_AMissingBranchKeepsItsNameAfterAnEdit(t *testing.T) {
 		})
 	}
 }
+
+// filteredParallel returns a Parallel with a branch for each word. The word "wb" is the step b behind the filter w, which answers late.
+func filteredParallel(words string, joins bool) []*channel.Channel {
+	var spec *join.Spec
+	if joins {
+		spec = &join.Spec{Within: time.Hour}
+	}
+	branches := strings.Fields(words)
+	table := Joining(len(branches), spec)
+	for i, word := range branches {
+		filterName, name := word[:len(word)-1], word[len(word)-1:]
+		s := table[i+1].Subscriptions[0]
+		s.Step, s.Subscriber.URL = name, "http://"+name
+		if filter := table[0].Subscriptions[i]; filterName != "" {
+			filter.Subscriber = &egress.Target{URL: "http://" + filterName}
+			if filterName == "w" {
+				filter.AnswersWithin = 10 * time.Minute
+			}
+		}
+	}
+	return table
+}
+
+// withDrainingBranches returns the Parallel "edited" with the positions that it has lost since "before", as the controller keeps them.
+func withDrainingBranches(before, edited []*channel.Channel) []*channel.Channel {
+	for i := len(edited); i < len(before); i++ {
+		lost := *before[i]
+		lost.Draining, edited = true, append(edited, &lost)
+		edited[0].Subscriptions = append(edited[0].Subscriptions, before[0].Subscriptions[i-1])
+	}
+	return edited
+}
+
+// The filter w lets the event pass after an edit. The event must reach w's own branch if that still exists, and no other.
+func TestJoin_ALateFilterOpensOnlyItsOwnBranchAfterAnEdit(t *testing.T) {
+	for _, tt := range []struct {
+		name, before, edited string
+		undone               bool
+		called, parts        string
+	}{
+		{name: "the first branch is removed", before: "wb a", edited: "a", called: "a", parts: "(removed)=unwanted a=arrived"},
+		{name: "the last branch is removed", before: "a wb", edited: "a", called: "a", parts: "a=arrived (removed)=unwanted"},
+		{name: "a filtered branch takes its position", before: "wb fa", edited: "fa", called: "a", parts: "(removed)=unwanted a=arrived"},
+		{name: "the branch is back at once", before: "a wb", edited: "a", undone: true, called: "ab", parts: "a=arrived b=arrived"},
+		{name: "the branch is moved", before: "wb a", edited: "a wb", called: "ab", parts: "b=arrived a=arrived"},
+		{name: "the filter is removed", before: "wb a", edited: "b a", called: "ab", parts: "b=arrived a=arrived"},
+		{name: "the filter is replaced", before: "wb a", edited: "fb a", called: "ab", parts: "b=arrived a=arrived"},
+		{name: "the step is replaced", before: "wb a", edited: "wx a", called: "ax", parts: "x=arrived a=arrived"},
+	} {
+		for _, joins := range []bool{false, true} {
+			Bubble(t, fmt.Sprint(tt.name, ", join ", joins), func(t *testing.T) {
+				w := NewPayloadWorld(t)
+				defer w.Stop()
+				for _, name := range []string{"a", "b", "f", "x"} {
+					w.Step("http://"+name, AnswerAs(name))
+				}
+				w.Step("http://w", Accept)
+				w.Step("http://reply", Accept)
+				w.Apply(filteredParallel(tt.before, joins)...)
+				w.Publish("p", NewEvent("1"))
+				link := w.Links("http://w")[0]
+				w.Apply(withDrainingBranches(filteredParallel(tt.before, joins), filteredParallel(tt.edited, joins))...)
+				w.Sleep(time.Second)
+				w.Answer(link, NewEvent("passed"))
+				if w.Sleep(time.Second); tt.undone {
+					w.Apply(filteredParallel(tt.before, joins)...)
+				}
+				w.Sleep(5 * time.Minute)
+
+				w.WantLetters()
+				called := ""
+				for _, name := range []string{"a", "b", "x"} {
+					called += strings.Repeat(name, len(w.Called("http://"+name)))
+				}
+				if called != tt.called {
+					t.Errorf("the steps %q were called, want %q", called, tt.called)
+				}
+				replies := w.Called("http://reply")
+				if !joins {
+					if len(replies) != len(tt.called) {
+						t.Errorf("the reply has got %d events, want %d", len(replies), len(tt.called))
+					}
+					return
+				}
+				var parts []string
+				for _, c := range replies {
+					for _, p := range PartsOf(t, c.Event.Data) {
+						parts = append(parts, p.Name+"="+p.Outcome)
+					}
+				}
+				if strings.Join(parts, " ") != tt.parts {
+					t.Errorf("the reply has got %q, want %s", parts, tt.parts)
+				}
+			})
+		}
+	}
+}

@@ -84,6 +84,10 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
 	}
+	// A return address does not say whether a filter or its branch has made the call. Its version does, as the two have different sums.
+	if filters := v.rows[rowKey{r.Namespace, r.Flow, true}]; r.Number < r.Steps.Len() && filters.hadAny(r.Steps) {
+		return filters.filterOf(r)
+	}
 	switch now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; {
 	case now == nil:
 	case r.Steps == "" && r.Number < len(now.steps): // the outer flow was deleted and recreated with new UIDs, so match by number
@@ -97,6 +101,18 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 		}
 	}
 	return nil, ""
+}
+
+// filterOf is StepOf for a filter whose subscription is gone. If its branch is gone too, the first filter stands in, with a version that
+// has an unknown filter in its place. StepFor then reports the removal, and the branch is left out as for any other filter.
+func (r *row) filterOf(to Return) (*Step, Steps) {
+	if !r.complete || r.sums == "" {
+		return nil, ""
+	}
+	if f := r.fates(to.Steps, r.sums)[to.Number]; f.isOne() {
+		return r.steps[f.now[0]], r.sums
+	}
+	return r.steps[0], StepsAt("") + r.sums
 }
 
 // InnerSteps returns the UIDs of the steps in all flows that the chosen steps call. The chosen steps themselves are excluded.

@@ -132,6 +132,13 @@ func (v *View) Knows(s *Step, steps Steps) bool {
 	return r == nil || steps == "" || steps == r.sums || lastIndex(r.versions(), steps) >= 0
 }
 
+// hadAny reports whether a known version of the flow has one of the given steps. r may be nil.
+func (r *row) hadAny(steps Steps) bool {
+	return slices.ContainsFunc(r.versions(), func(v Version) bool {
+		return slices.ContainsFunc(steps.match(v.Steps), func(n int) bool { return n >= 0 })
+	})
+}
+
 func lastIndex(all []Version, steps Steps) int {
 	for i, v := range slices.Backward(all) {
 		if v.Steps == steps {

@@ -147,14 +147,19 @@ func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 // branchPart turns a branch's outcome into a join part. e is the branch's answer. If there was no answer, e has no data.
 func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event) *pendingPart {
 	p := &pendingPart{Part: ticket.Part(o, s.Join.Within, time.Now()), event: withoutTicket(s, e), host: s.Join.Host.UID, stored: s.Unrepeatable}
-	if p.Name = s.PartName(); s.Part.Filter && s.Part.Number < len(s.Join.Names) {
-		p.Name = s.Join.Names[s.Part.Number]
-	}
-	p.branches = branchesOf(s, ticket)
+	p.Name, p.branches = branchName(s), branchesOf(s, ticket)
 	if taker, ok := flow.ContextIn(e).Takers.Find(s.JoinSource()); ok {
 		p.Name, p.branches = taker.Name, flow.Steps(taker.Branches)
 	}
 	return p
+}
+
+// branchName returns the name of the part that s, a branch or its filter, contributes to its Parallel's join.
+func branchName(s *flow.Step) string {
+	if s.Part.Filter && s.Part.Number < len(s.Join.Names) {
+		return s.Join.Names[s.Part.Number]
+	}
+	return s.PartName()
 }
 
 // Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.

@@ -26,12 +26,12 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy is called when step s has accepted e and will answer later. It returns e's Context. If s is a branch of a joined Parallel, the
-// Context records the name of s, because an edit may replace s before the answer arrives.
+// TakenBy is called when step s has accepted e and will answer later. It returns e's Context. If s is in a joined Parallel, the
+// Context records the name of its branch, because an edit may replace s before the answer arrives.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
-	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
-		run.Takers = run.Takers.With(s.JoinSource(), join.Taker{Name: s.PartName(), Branches: string(branchesOf(s, ticket))})
+	if ticket, has := ticketAt(s, e); has {
+		run.Takers = run.Takers.With(s.JoinSource(), join.Taker{Name: branchName(s), Branches: string(branchesOf(s, ticket))})
 	}
 	return run
 }

@@ -84,7 +84,7 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
 	}
-	// A return address does not say whether a filter or its branch has made the call. Its version does, as the two have different sums.
+	// Only r.Steps tells whether a filter or a branch has made the call: filters and branches have different address hashes.
 	if filters := v.rows[rowKey{r.Namespace, r.Flow, true}]; r.Number < r.Steps.Len() && filters.hadAny(r.Steps) {
 		return filters.filterOf(r)
 	}

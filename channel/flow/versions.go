@@ -132,7 +132,7 @@ func (v *View) Knows(s *Step, steps Steps) bool {
 	return r == nil || steps == "" || steps == r.sums || lastIndex(r.versions(), steps) >= 0
 }
 
-// hadAny reports whether a known version of the flow has one of the given steps. r may be nil.
+// hadAny reports whether the given version shares a step with any version that the flow remembers. r may be nil.
 func (r *row) hadAny(steps Steps) bool {
 	return slices.ContainsFunc(r.versions(), func(v Version) bool {
 		return slices.ContainsFunc(steps.match(v.Steps), func(n int) bool { return n >= 0 })

@@ -14,6 +14,8 @@ import (
 func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 	s, tab := visit(t)
 	post(t, s, "the-first", "a lamp")
+	// Events are listed by their last call, so the first must end before the others begin.
+	do(t, tab, click(`nav a[href="#events"]`), says(".event", "completed"))
 	for i := range 60 {
 		if err := s.post(t.Context(), "shop/notify-kn-parallel", fmt.Sprint("note-", i), "order", "a lamp"); err != nil {
 			t.Fatal(err)
@@ -22,7 +24,7 @@ func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 	listed := func(n int) chromedp.Action {
 		return until(fmt.Sprintf(`document.querySelectorAll(".event").length === %d`, n))
 	}
-	do(t, tab, click(`nav a[href="#events"]`), listed(50), says(".event .in", "notify"), says(".legend", "stored first"),
+	do(t, tab, listed(50), says(".event .in", "notify"), says(".legend", "stored first"),
 		click(".pages a"), listed(11), says(".event", "the-first"), says(".event .in", "orders"), says("h1", "Events before"),
 		says(".pages", "Newest"), click(".pages a"), listed(50), says("h1", "Last events"),
 		choose(`[data-look="flow"]`, "shop/orders"), says("h1", "1 event found"), says(".event", "the-first"),

@@ -221,6 +221,15 @@ func (s *modelSystem) fault(c faultbackend.Call) (f faultbackend.Fault) {
 	return f
 }
 
+// kill cuts p off from the steps, the backends and the payload store. Unlike end, it does not wait for p's calls.
+func (p *modelProcess) kill() {
+	p.die()
+	for _, member := range p.members {
+		member.Kill()
+	}
+	p.vault.Down(claimcheck.ErrUnavailable)
+}
+
 func (s *modelSystem) end(i int, kill bool) {
 	s.tell("%d ends; killed: %v", i, kill)
 	p := s.processes[i]
@@ -228,11 +237,7 @@ func (s *modelSystem) end(i int, kill bool) {
 	s.set(func() { s.processes[i] = nil })
 	s.control.Unlock()
 	if kill {
-		p.die()
-		for _, member := range p.members {
-			member.Kill()
-		}
-		p.vault.Down(claimcheck.ErrUnavailable)
+		p.kill()
 	}
 	ctx, cancel := context.WithTimeout(p.life, time.Minute)
 	defer cancel()
@@ -398,6 +403,10 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 			s.set(func() { s.dropsAcks = true })
 			time.Sleep(time.Second)
 			s.set(func() { s.dropsAcks = false })
+			// Kill all at once. While end waits for one process, another would hold its unacked records until their payloads are deleted.
+			for _, p := range s.processes {
+				p.kill()
+			}
 			for other := range s.processes {
 				if other != i {
 					s.end(other, true)

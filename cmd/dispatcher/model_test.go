@@ -198,13 +198,22 @@ func (s *modelInstallation) Runs() (all []flowmodel.Stay) {
 	return all
 }
 
+// Recorded fetches the runs one by one. Asked for the id alone, the API returns only the latest runs, and an event that was posted
+// repeatedly to nested flows has more.
 func (s *modelInstallation) Recorded(id string) (all []history.Run) {
-	s.insist("the history of "+id, func() error {
-		found, err := s.api.Recorded(s.t.Context(), adminapi.Choice{ID: id}, false)
-		for _, r := range found.Runs {
-			all = append(all, r.Run)
-		}
+	var listed []history.Summary
+	s.insist("the runs of "+id, func() (err error) {
+		listed, err = s.api.Summaries(s.t.Context(), adminapi.Choice{ID: id, Limit: adminapi.MaxListed}, adminapi.RunFilter{})
 		return err
 	})
+	for _, run := range listed {
+		s.insist("the history of "+id, func() error {
+			found, err := s.api.Recorded(s.t.Context(), adminapi.Choice{Namespace: run.Namespace, Flow: run.Flow, ID: id, Run: run.Run}, false)
+			for _, r := range found.Runs {
+				all = append(all, r.Run)
+			}
+			return err
+		})
+	}
 	return all
 }

@@ -87,6 +87,28 @@ func TestDearDataFaultsItsRun(t *testing.T) {
 	}
 }
 
+// Each round keeps a changed copy of the input's top level. The run then tidies its data again and again, and that must not put off the
+// check of its size. A run that has grown beyond MaxSaved cannot be loaded again.
+func TestARunThatIsTidiedStillStopsNearItsSizeLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it computes for some seconds")
+	}
+	t.Parallel()
+	for expression, input := range map[string]string{
+		". + [1]":    "[" + each(22_000, "{"+each(14, `"#":0`)+"}") + "]",
+		". + {a: 1}": "{" + each(20_000, `"`+strings.Repeat("k", 50)+`#":0`) + "}",
+	} {
+		p := mustParse(t, header+"do: [a: {metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(475)]'}, do: [b: {set: '"+expression+"'}]}]")
+		step, r := new(world).start(p, input)
+		if want := "the data of the run is larger than 4 MiB"; step.Fault == nil || step.Fault.Detail != want {
+			t.Errorf("%s: got %.200s, want %s", expression, describe(step), want)
+		}
+		if saved := len(r.Save()); saved > MaxSaved/2 {
+			t.Errorf("%s: the run has grown to %d MiB", expression, saved>>20)
+		}
+	}
+}
+
 func TestAllowedHosts(t *testing.T) {
 	t.Parallel()
 	p := mustParse(t, header+`do:

@@ -208,9 +208,10 @@ func (r *Run) count(v *value, size int) {
 	}
 }
 
-// checkGrowth checks the run's size, but only if more than MaxData bytes have been created since the last check.
+// checkGrowth checks the run's size, but only if more than MaxData bytes have been created since the last check, or if the last census
+// found more than that.
 func (r *Run) checkGrowth() error {
-	if r.ledger.made > MaxData {
+	if r.ledger.made > MaxData || r.ledger.counted.Size() > MaxData {
 		return r.checkSize()
 	}
 	return nil
@@ -235,7 +236,7 @@ func (r *Run) checkSize() error {
 // takeCensus discards the cached sizes, and measures all the run's values and any extra ones given. If copies is set, it also replaces
 // their data by deep copies. It returns the CPU cost, in jq steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
-	r.ledger = ledger{}
+	r.ledger = ledger{made: r.ledger.made} // tidy takes a census too, and must not put off the next checkSize
 	c, w := values.Census{Copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
 	arguments := map[*value]bool{}
 	r.state.Root.walk(func(f *frame) { arguments[f.Arguments] = true })

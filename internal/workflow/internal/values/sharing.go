@@ -37,9 +37,13 @@ func IdentityOf(data any) (_ Identity, matters bool) {
 
 // Identical reports whether a and b are the same value in memory, without a deep comparison.
 func Identical(a, b any) bool {
+	return sameIdentity(a, b) && reflect.TypeOf(a) == reflect.TypeOf(b) && (IsContainer(a) || a == b)
+}
+
+func sameIdentity(a, b any) bool {
 	x, _ := IdentityOf(a)
 	y, _ := IdentityOf(b)
-	return x == y && reflect.TypeOf(a) == reflect.TypeOf(b) && (IsContainer(a) || a == b)
+	return x == y
 }
 
 // Census adds up the size and memory of JSON data. A list, object or string that is shared counts only once.
@@ -116,6 +120,8 @@ type Folding struct {
 	Repeats     []byte
 }
 
+// Fold notes the repeats in data. If f.Omits is set, it returns data without them. The result shares all other parts with data, because a
+// full copy would double the memory of the largest runs.
 func (f *Folding) Fold(data any) any {
 	f.place++
 	id, matters := IdentityOf(data)
@@ -130,11 +136,7 @@ func (f *Folding) Fold(data any) any {
 		return data
 	}
 	f.First[id] = f.place
-	if f.Omits && IsContainer(data) {
-		data = CloneTop(data)
-	}
-	EachPart(data, f.Fold, f.Omits)
-	return data
+	return EachPart(data, f.Fold, false)
 }
 
 // Unfold restores memory sharing after a saved run is decoded. It replaces each node listed in repeats by its first occurrence.
@@ -158,20 +160,28 @@ func Unfold(values []any, repeats []byte) {
 	EachPart(values, visit, true)
 }
 
-// EachPart visits the items or members of data in order. With replaces=true, each is replaced by the result of its visit.
-func EachPart(data any, visit func(any) any, replaces bool) {
+// EachPart visits the items or members of data in order, and returns data with each replaced by the result of its visit. Unless inPlace is
+// set, the first replacement makes a shallow copy. A visit may replace only parts that have an Identity, or null by such a part.
+func EachPart(data any, visit func(any) any, inPlace bool) any {
+	writable := func() any {
+		if !inPlace {
+			data, inPlace = CloneTop(data), true
+		}
+		return data
+	}
 	switch v := data.(type) {
 	case []any:
 		for i, item := range v {
-			if item = visit(item); replaces {
-				v[i] = item
+			if result := visit(item); !sameIdentity(result, item) {
+				Items(writable())[i] = result
 			}
 		}
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			if member := visit(v[key]); replaces {
-				v[key] = member
+			if result := visit(v[key]); !sameIdentity(result, v[key]) {
+				Object(writable())[key] = result
 			}
 		}
 	}
+	return data
 }

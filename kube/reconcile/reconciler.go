@@ -79,6 +79,7 @@ type Reconciler struct {
 
 	writes      writes
 	stepObjects *stepObjects
+	snapshots   snapshots
 
 	mu         sync.Mutex
 	lagChecked map[types.NamespacedName]time.Time // time of each channel's last lag measurement

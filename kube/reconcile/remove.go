@@ -260,30 +260,27 @@ func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 // fed returns the key of a channel that may still send events to this one, or "". Replies, dead letters and workflow events all count.
 // Waiting for such senders makes a deleted flow drain in order, from first channel to last.
 func (w *work) fed(ctx context.Context) (string, error) {
-	var all v1alpha1.SidestepChannelList
-	if err := w.Client.List(ctx, &all, client.UnsafeDisableDeepCopy); err != nil {
+	all, err := w.snapshot(ctx)
+	if err != nil {
 		return "", err
 	}
-	list := make([]*v1alpha1.SidestepChannel, len(all.Items))
-	byKey := make(map[string]*v1alpha1.SidestepChannel, len(all.Items))
-	for i := range all.Items {
-		c := &all.Items[i]
-		list[i], byKey[watch.Key(c.Namespace, c.Name)] = c, c
-	}
-	table, _, _ := watch.Table(list, watch.Options{ClusterDomain: w.ClusterDomain, Dispatcher: w.Dispatcher})
 	replied := false
 	first, groups := "", make(map[*v1alpha1.SidestepChannel][]channel.Group)
-	for _, c := range table.Channels {
+	for _, c := range w.tableOf(all).Channels {
 		if c.Namespace == w.c.Namespace && c.Name == w.c.Name {
 			continue
 		}
+		var sender *v1alpha1.SidestepChannel
 		for _, s := range c.Subscriptions {
 			replies := s.Reply != nil && s.Reply.Channel == w.log() || s.DeadLetter != nil && s.DeadLetter.Channel == w.log()
 			if replies || sendsTo(s.Workflow, w.log()) {
 				replied = replied || replies && s.Source == nil
 				key := watch.Key(c.Namespace, c.Name)
 				first = cmp.Or(first, key)
-				groups[byKey[key]] = append(groups[byKey[key]], channellog.PartitionsOf(byKey[key], s.UID)...)
+				if sender == nil {
+					sender = all.byKey[key].DeepCopy()
+				}
+				groups[sender] = append(groups[sender], channellog.PartitionsOf(sender, s.UID)...)
 			}
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/letters"
@@ -50,13 +49,15 @@ func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	if of == (remover.Flow{}) {
 		return f, nil
 	}
-	var all v1alpha1.SidestepChannelList
-	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+	all, err := w.snapshot(ctx)
+	if err != nil {
 		return f, err
 	}
-	for i := range all.Items {
-		switch c := &all.Items[i]; {
-		case c.Name == w.c.Name || remover.FlowOf(origin(c)) != of:
+	for _, c := range all.channels {
+		if c.Namespace != w.c.Namespace || c.Name == w.c.Name || remover.FlowOf(origin(c)) != of {
+			continue
+		}
+		switch c = c.DeepCopy(); {
 		case channellog.IsHeld(c):
 			if c.DeletionTimestamp.IsZero() {
 				f.held = append(f.held, c)
@@ -184,16 +185,18 @@ func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done boo
 // firstPosition returns the channel and consumer group of step 0 of the given step's flow, or a nil channel if that is gone. In a Parallel,
 // a branch maps to branch 0, and a filter to the filter of branch 0.
 func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alpha1.SidestepChannel, group string, _ error) {
-	var all v1alpha1.SidestepChannelList
-	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+	all, err := w.snapshot(ctx)
+	if err != nil {
 		return nil, "", err
 	}
 	part.Number = 0
-	for i := range all.Items {
-		c := &all.Items[i]
+	for _, c := range all.channels {
+		if c.Namespace != w.c.Namespace {
+			continue
+		}
 		for _, p := range c.Status.Positions {
 			if c.DeletionTimestamp.IsZero() && c.Status.Place != nil && p.State == v1alpha1.Active && sequence.PartOf(c.Name, channellog.NameOf(&p.Subscriber)) == part {
-				return c, p.GroupName(), nil
+				return c.DeepCopy(), p.GroupName(), nil
 			}
 		}
 	}

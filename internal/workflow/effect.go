@@ -176,7 +176,9 @@ func (r *Run) Deliver(e *Effect, o Outcome) {
 	if err == nil && e.Detached {
 		f.Result = f.Input
 	} else if err == nil {
-		f.Result, err = newValue(data, "the answer")
+		if f.Result, err = newValue(data, "the answer"); err == nil {
+			f.Result.decoded = !values.Identical(data, f.Arguments.data) // an emit returns its own event
+		}
 	}
 	if err == nil {
 		r.entered += f.Result.memory

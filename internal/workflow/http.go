@@ -222,11 +222,9 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	if a.form != "response" {
 		return content, err
 	}
-	sent := anyValues(sentHeader(o.Request))
-	return map[string]any{
-		"request":    map[string]any{"method": o.Request.Method, "uri": o.Request.URL.String(), "headers": sent},
-		"statusCode": o.Status, "headers": anyValues(o.Header), "content": content,
-	}, err
+	// Copy the request's strings, because they may be parts of larger ones, and Run.tidy leaves an answer as it is.
+	request := values.DeepCopy(map[string]any{"method": o.Request.Method, "uri": o.Request.URL.String(), "headers": anyValues(sentHeader(o.Request))})
+	return map[string]any{"request": request, "statusCode": o.Status, "headers": anyValues(o.Header), "content": content}, err
 }
 
 // sentHeader returns the request headers that a task may see: all except authorization.

@@ -23,13 +23,16 @@ type ledger struct {
 }
 
 // total is a value's size, memory and nesting depth. Data that the value refers to several times is counted each time.
-type total struct{ size, memory, depth int }
+type total struct {
+	size, memory, depth int
+	compact             bool // see values.Census.Compact
+}
 
 // hugeTotal caps sizes to prevent integer overflow. That is easy to reach, because each [., .] in jq doubles the size at almost no cost.
 const hugeTotal = math.MaxInt >> 23
 
 func (t *total) add(part total) {
-	*t = total{min(t.size+part.size, hugeTotal), min(t.memory+part.memory, hugeTotal), max(t.depth, part.depth+1)}
+	t.size, t.memory, t.depth = min(t.size+part.size, hugeTotal), min(t.memory+part.memory, hugeTotal), max(t.depth, part.depth+1)
 }
 
 // weighing is the state of measuring one value's size, memory and depth. It reuses the sizes cached in the ledger.
@@ -39,6 +42,8 @@ type weighing struct {
 	visits   int           // number of nodes visited
 	compared int           // number of items and members compared with their previous version
 	maxWork  int           // maximum for visits + compared
+	// census is set if the data has just been counted. It knows which parts are compact.
+	census *values.Census
 }
 
 // largePart is how many nodes we must visit to measure a list or object before its size is worth caching.
@@ -68,6 +73,7 @@ func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 		w.totals = map[values.Identity]total{}
 	}
 	const entryBytes = 96
+	t.compact = w.census != nil && (w.census.Copies || w.census.Compact[id.Location()])
 	w.totals[id], w.fresh.Memory = t, w.fresh.Memory+entryBytes
 	return t, 1
 }
@@ -92,7 +98,7 @@ func (w *weighing) weighParts(data, before any, depth int) (t total, visits int)
 		visits += n
 	}
 	w.fresh.Bytes, w.fresh.Memory, w.fresh.Unfit = w.fresh.Bytes+own.Bytes, w.fresh.Memory+own.Memory, w.fresh.Unfit || own.Unfit
-	return total{t.size + values.NodeSize + own.Bytes, t.memory + own.Memory, t.depth}, visits
+	return total{size: t.size + values.NodeSize + own.Bytes, memory: t.memory + own.Memory, depth: t.depth}, visits
 }
 
 // weighChanges is a fast way to measure a modified list or object: it takes the cached size of the earlier version and adds the
@@ -234,10 +240,11 @@ func (r *Run) checkSize() error {
 }
 
 // takeCensus discards the cached sizes, and measures all the run's values and any extra ones given. If copies is set, it also replaces
-// their data by deep copies. It returns the CPU cost, in jq steps.
+// their data by deep copies, apart from what is compact already. It returns the CPU cost, in jq steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
+	c := values.Census{Copies: copies, Compact: r.compactData(others...)}
 	r.ledger = ledger{made: r.ledger.made} // tidy takes a census too, and must not put off the next checkSize
-	c, w := values.Census{Copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
+	w := weighing{ledger: &r.ledger, maxWork: math.MaxInt, census: &c}
 	arguments := map[*value]bool{}
 	r.state.Root.walk(func(f *frame) { arguments[f.Arguments] = true })
 	r.eachValue(func(v *value) {

@@ -50,7 +50,7 @@ func (r *Run) detach(v *value) {
 	const slack = 8 << 10
 	made := r.meter.Made
 	if made > 2*v.memory+slack {
-		v.data, made = (&values.Census{Copies: true}).Add(v.data), v.memory
+		v.data, made = values.DeepCopy(v.data), v.memory
 	}
 	r.enter(made)
 }
@@ -73,4 +73,20 @@ func (r *Run) tidy(slack int, others ...*value) {
 		r.entered = r.ledger.counted.Memory
 		r.meter.Kept = max(r.entered-reported, 0)
 	}
+}
+
+// compactData returns the data that tidy need not copy: decoded values, and large parts that it has copied before.
+func (r *Run) compactData(others ...*value) map[values.Location]bool {
+	compact := map[values.Location]bool{}
+	for id, t := range r.ledger.totals {
+		if t.compact {
+			compact[id.Location()] = true
+		}
+	}
+	r.eachValue(func(v *value) {
+		if id, matters := values.IdentityOf(v.data); matters && v.decoded {
+			compact[id.Location()] = true
+		}
+	}, others...)
+	return compact
 }

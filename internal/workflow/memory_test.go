@@ -102,6 +102,71 @@ func TestASmallValueKeepsNoLargeOneInMemory(t *testing.T) {
 	}
 }
 
+func TestAResponseKeepsNoRequestBodyInMemory(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
+	p := mustParse(t, header+`do: [a: {input: {from: '"x" * 1e6'}, call: http, with: {method: post, endpoint: 'http://a/', body: '${ . }', `+
+		`headers: {a: '${ .[:1] }'}, output: response}}, b: {wait: PT1S}]`)
+	_, takes := kept(func() *Run {
+		r, _ := p.Start("run", Message{})
+		e := advance(r).Effects[0]
+		r.Deliver(e, Outcome{Status: 200, Request: e.Request})
+		if step := advance(r); step.Wake.IsZero() {
+			t.Fatalf("got %s, want a run that waits", describe(step))
+		}
+		return r
+	})
+	if takes > noise {
+		t.Errorf("the run takes %d KiB, want next to nothing", takes>>10)
+	}
+}
+
+// A copy doubles the memory of the largest runs while it is made, so tidying must skip data that retains nothing else.
+func TestTidyingCopiesOnlyNewData(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
+	const (
+		waste = `{for: {in: '[range(8)]'}, do: [w: {set: '.', export: {as: '"x" * 3e7 | 1'}}]}`
+		pause = "{wait: PT1S}"
+	)
+	nested := func(inner string) string { return strings.Repeat(`{"a":`, 50) + inner + strings.Repeat("}", 50) }
+	list, made := "["+each(500, nested("#"))+"]", "'[range(500) | "+nested(".")+"]'"
+	allocated := func(input, first string, restored bool) int {
+		r, err := mustParse(t, header+"do: [a: {"+first+"}, b: "+pause+", c: "+waste+", d: "+pause+"]").Start("run", Message{Data: []byte(input)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		step := advance(r)
+		for _, e := range step.Effects {
+			r.Deliver(e, Outcome{Status: 200, Message: Message{Data: []byte(list)}})
+			step = advance(r)
+		}
+		if restored {
+			if r, err = Restore(r.Save(), Compile); err != nil {
+				t.Fatal(err)
+			}
+		}
+		took := testkit.Allocated(func() { step = r.Advance(func() time.Time { return epoch.Add(time.Second) }) })
+		if !step.Wake.Equal(epoch.Add(2 * time.Second)) {
+			t.Fatalf("%.50s: got %.200s, want the second wait", first, describe(step))
+		}
+		return took
+	}
+	empty, oneCopy := allocated("1", "set: '.'", false), MemoryOf([]byte(list))
+	for what, took := range map[string]int{
+		"an input":                 allocated(list, "set: '.'", false),
+		"an answer":                allocated("1", post("/", "1"), false),
+		"a restored run":           allocated("1", "set: "+made, true),
+		"a result that was tidied": allocated("1", "set: "+made+`, export: {as: '"x" * 3e7 | "y" * 3e7 | 1'}`, false),
+	} {
+		if took-empty > oneCopy*3/2 {
+			t.Errorf("%s of %d KiB: tidying has allocated %d KiB for it", what, oneCopy>>10, (took-empty)>>10)
+		}
+	}
+}
+
 func TestOnlyARunThatNeedsMuchMemoryWaitsAtTheGate(t *testing.T) {
 	long := "1" + strings.Repeat("7", 100)
 	for expression, waits := range map[string]bool{

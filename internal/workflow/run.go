@@ -100,7 +100,7 @@ func (p *Program) Start(id string, input Message) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.entered, r.state.Root = raw.memory, &frame{Raw: raw}
+	raw.decoded, r.entered, r.state.Root = true, raw.memory, &frame{Raw: raw}
 	return r, nil
 }
 

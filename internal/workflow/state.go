@@ -274,7 +274,7 @@ func Restore(text []byte, program func(text string) (*Program, error)) (*Run, er
 	}
 	restored := make([]*value, len(all))
 	for i, data := range all {
-		restored[i] = &value{data: data}
+		restored[i] = &value{data: data, decoded: true}
 	}
 	s.eachReference(func(field **value) { *field = restored[(*field).number] })
 	r := &Run{program: p, state: s.state}

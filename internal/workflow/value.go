@@ -8,6 +8,7 @@ type value struct {
 	size    int  // estimated bytes as JSON; a shared part counts each time it occurs
 	memory  int  // estimated bytes in memory; a shared part counts each time it occurs
 	counted bool // already included in the run's total size
+	decoded bool // data is as it was read, and so retains no memory but its own
 
 	number int // index in saved.Values
 	visit  int // number of the last eachValue call that visited this value
@@ -33,7 +34,7 @@ func (r *Run) collect(list *value, at int, item *value) error {
 	r.count(item, item.size)
 	id, _ := values.IdentityOf(list.data)
 	delete(r.ledger.totals, id)
-	values.Items(list.data)[at] = item.data
+	values.Items(list.data)[at], list.decoded = item.data, false
 	list.size, list.memory = min(list.size+item.size-values.NodeSize, hugeTotal), min(list.memory+item.memory, hugeTotal)
 	return r.checkGrowth()
 }

@@ -19,6 +19,15 @@ type Identity struct {
 	length  int // distinguishes a list or string from its prefixes, which have the same address
 }
 
+// Location is an Identity that does not keep its data alive. Compare it only with data that was alive when it was taken, because an address
+// is reused once its data is freed.
+type Location struct {
+	address uintptr
+	length  int
+}
+
+func (id Identity) Location() Location { return Location{uintptr(id.Address), id.length} }
+
 // sharedText is the length from which we detect that two strings share memory. Shorter strings count as separate copies.
 const sharedText = 64
 
@@ -50,33 +59,47 @@ func sameIdentity(a, b any) bool {
 type Census struct {
 	Extent
 	Copies bool
-	seen   map[Identity]any
+	// Compact lists the data that retains no memory but its own, as after decoding or copying. A copy of it would free nothing.
+	Compact map[Location]bool
+	seen    map[Identity]any
 }
 
-// Add counts the given data and returns it. If c.copies is set, add returns a deep copy, so that the original's memory can be freed.
-func (c *Census) Add(data any) any {
+// Add counts the given data and returns it. If c.Copies is set, Add returns a deep copy, so that the original's memory can be freed. The
+// copy shares the compact parts with the original.
+func (c *Census) Add(data any) any { return c.add(data, c.Copies) }
+
+func (c *Census) add(data any, copies bool) any {
 	id, matters := IdentityOf(data)
 	if c.Nodes++; matters {
 		if seen, is := c.seen[id]; is {
 			return seen
 		}
 	}
-	if c.Copies {
+	if copies = copies && !c.Compact[id.Location()]; copies {
 		data = CloneTop(data)
 	}
 	c.AddOwn(data)
+	cloned := copies
+	// A part of compact data is replaced only if it was copied for another parent, so that the two still share it.
+	visit := func(part any) (result any, replaces bool) {
+		result = c.add(part, copies)
+		if replaces = copies || c.Copies && !sameIdentity(result, part); replaces && !cloned {
+			data, cloned = CloneTop(data), true
+		}
+		return result, replaces
+	}
 	switch v := data.(type) {
 	case []any:
 		for i, item := range v {
-			if item = c.Add(item); c.Copies {
-				v[i] = item
+			if item, replaces := visit(item); replaces {
+				Items(data)[i] = item
 			}
 		}
 	case map[string]any:
 		for key, member := range v {
 			c.AddKey(key)
-			if member = c.Add(member); c.Copies {
-				v[key] = member
+			if member, replaces := visit(member); replaces {
+				Object(data)[key] = member
 			}
 		}
 	}
@@ -88,6 +111,9 @@ func (c *Census) Add(data any) any {
 	}
 	return data
 }
+
+// DeepCopy returns a copy of data that shares no memory with it. Parts that data refers to twice stay shared within the copy.
+func DeepCopy(data any) any { return (&Census{Copies: true}).Add(data) }
 
 // CloneTop returns a shallow copy of data.
 func CloneTop(data any) any {

@@ -28,3 +28,23 @@ func TestFoldingCopiesOnlyWhatHoldsARepeat(t *testing.T) {
 		t.Errorf("%s was unfolded to %s", before, got)
 	}
 }
+
+func TestACensusCopiesCompactDataOnlyToKeepAPartShared(t *testing.T) {
+	t.Parallel()
+	shared, plain := []any{"shared"}, map[string]any{"a": []any{1, "text"}}
+	compact := map[string]any{"plain": plain, "inner": []any{shared}}
+	id, _ := IdentityOf(compact)
+	for _, compactFirst := range []bool{true, false} {
+		c := Census{Copies: true, Compact: map[Location]bool{id.Location(): true}}
+		if compactFirst && !Identical(c.Add(compact), compact) {
+			t.Error("compact data was copied")
+		}
+		other, result := Items(c.Add([]any{shared})), Object(c.Add(compact))
+		if Identical(other[0], shared) != compactFirst || !Identical(other[0], Items(result["inner"])[0]) {
+			t.Errorf("compact data first: %t: want the part shared by both, and copied only if it was met outside compact data", compactFirst)
+		}
+		if !Identical(result["plain"], plain) || !Identical(Items(compact["inner"])[0], shared) {
+			t.Errorf("compact data first: %t: another part was copied, or the original was changed", compactFirst)
+		}
+	}
+}

@@ -15,7 +15,7 @@ import (
 
 // ledger tracks the size of a run's data.
 type ledger struct {
-	totals  map[values.Identity]total
+	totals  values.WeakMap[total] // weak, or a loop would keep the data of all its rounds until the next census
 	tails   jq.Tails
 	counted values.Extent // result of the last census (a full measurement of the data)
 	added   int           // size of the data created since the last census; much of it may be garbage by now
@@ -25,7 +25,7 @@ type ledger struct {
 // total is a value's size, memory and nesting depth. Data that the value refers to several times is counted each time.
 type total struct {
 	size, memory, depth int
-	compact             bool // see values.Census.Compact
+	compact             bool // see values.Census.IsCompact
 }
 
 // hugeTotal caps sizes to prevent integer overflow. That is easy to reach, because each [., .] in jq doubles the size at almost no cost.
@@ -56,8 +56,8 @@ func (w *weighing) hasFailed() bool { return w.fresh.Unfit || w.visits+w.compare
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
 	id, matters := values.IdentityOf(data)
-	if matters && len(w.totals) > 0 {
-		t = w.totals[id]
+	if matters {
+		t = w.totals.Get(id)
 	}
 	w.fresh.Nodes++
 	if w.fresh.Unfit = w.fresh.Unfit || depth+t.depth > values.MaxDepth; t.size > 0 || w.hasFailed() {
@@ -69,12 +69,10 @@ func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	if visits < largePart || w.hasFailed() {
 		return t, visits
 	}
-	if w.totals == nil {
-		w.totals = map[values.Identity]total{}
-	}
-	const entryBytes = 96
-	t.compact = w.census != nil && (w.census.Copies || w.census.Compact[id.Location()])
-	w.totals[id], w.fresh.Memory = t, w.fresh.Memory+entryBytes
+	const entryBytes = 144
+	t.compact = w.census != nil && (w.census.Copies || w.census.IsCompact(id))
+	w.totals.Put(id, t)
+	w.fresh.Memory += entryBytes
 	return t, 1
 }
 
@@ -111,7 +109,7 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 		return total{}
 	}
 	id, _ := values.IdentityOf(before)
-	t := w.totals[id]
+	t := w.totals.Get(id)
 	if t.size == 0 || t.memory >= hugeTotal || t.size >= hugeTotal || depth+t.depth > values.MaxDepth {
 		return total{}
 	}
@@ -242,7 +240,7 @@ func (r *Run) checkSize() error {
 // takeCensus discards the cached sizes, and measures all the run's values and any extra ones given. If copies is set, it also replaces
 // their data by deep copies, apart from what is compact already. It returns the CPU cost, in jq steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
-	c := values.Census{Copies: copies, Compact: r.compactData(others...)}
+	c := values.Census{Copies: copies, IsCompact: r.compactData(others...)}
 	r.ledger = ledger{made: r.ledger.made} // tidy takes a census too, and must not put off the next checkSize
 	w := weighing{ledger: &r.ledger, maxWork: math.MaxInt, census: &c}
 	arguments := map[*value]bool{}

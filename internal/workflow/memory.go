@@ -75,18 +75,13 @@ func (r *Run) tidy(slack int, others ...*value) {
 	}
 }
 
-// compactData returns the data that tidy need not copy: decoded values, and large parts that it has copied before.
-func (r *Run) compactData(others ...*value) map[values.Location]bool {
-	compact := map[values.Location]bool{}
-	for id, t := range r.ledger.totals {
-		if t.compact {
-			compact[id.Location()] = true
-		}
-	}
+// compactData returns a test for the data that tidy need not copy: decoded values, and large parts that it has copied before.
+func (r *Run) compactData(others ...*value) func(values.Identity) bool {
+	decoded, totals := map[values.Identity]bool{}, r.ledger.totals
 	r.eachValue(func(v *value) {
 		if id, matters := values.IdentityOf(v.data); matters && v.decoded {
-			compact[id.Location()] = true
+			decoded[id] = true
 		}
 	}, others...)
-	return compact
+	return func(id values.Identity) bool { return decoded[id] || totals.Get(id).compact }
 }

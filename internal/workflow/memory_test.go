@@ -122,6 +122,31 @@ func TestAResponseKeepsNoRequestBodyInMemory(t *testing.T) {
 	}
 }
 
+func TestDataThatARunHasReplacedCanBeFreed(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
+	takes := func(rounds int) int {
+		// The large input keeps the run from being tidied, which would free the replaced data in any case.
+		p := mustParse(t, header+fmt.Sprintf(`do: [a: {for: {in: '[range(%d)]'}, `, rounds)+
+			`do: [b: {set: '1', export: {as: '[range(5000) | {a: .}]'}}]}, c: {wait: PT1S}]`)
+		_, takes := kept(func() *Run {
+			r, err := p.Start("run", Message{Data: []byte("[" + each(40_000, `{"a":#}`) + "]")})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if step := advance(r); step.Wake.IsZero() {
+				t.Fatalf("got %s, want a run that waits", describe(step))
+			}
+			return r
+		})
+		return takes
+	}
+	if one, four := takes(1), takes(4); four > one+noise {
+		t.Errorf("the run takes %d KiB after one round, and %d after four", one>>10, four>>10)
+	}
+}
+
 // A copy doubles the memory of the largest runs while it is made, so tidying must skip data that retains nothing else.
 func TestTidyingCopiesOnlyNewData(t *testing.T) {
 	if raceEnabled {

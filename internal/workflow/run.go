@@ -152,7 +152,7 @@ func (r *Run) advance() Step {
 			return Step{Output: text, OutputFile: file}
 		}
 	}
-	r.ledger.totals, r.ledger.tails = nil, jq.Tails{} // clear these caches, which could keep a rejected result in memory
+	r.ledger.tails = jq.Tails{} // the append buffers could keep a rejected result in memory
 	// The run has failed, but may be resumed later. Prepare for that: timeouts must start over, and calls that were waiting for a callback
 	// must be sent again. So must a call that failed at the same moment, or its old error would end the resumed run.
 	failed := Step{Fault: fault}

@@ -33,7 +33,7 @@ func (r *Run) collect(list *value, at int, item *value) error {
 	r.count(list, list.size)
 	r.count(item, item.size)
 	id, _ := values.IdentityOf(list.data)
-	delete(r.ledger.totals, id)
+	r.ledger.totals.Delete(id)
 	values.Items(list.data)[at], list.decoded = item.data, false
 	list.size, list.memory = min(list.size+item.size-values.NodeSize, hugeTotal), min(list.memory+item.memory, hugeTotal)
 	return r.checkGrowth()

@@ -19,15 +19,6 @@ type Identity struct {
 	length  int // distinguishes a list or string from its prefixes, which have the same address
 }
 
-// Location is an Identity that does not keep its data alive. Compare it only with data that was alive when it was taken, because an address
-// is reused once its data is freed.
-type Location struct {
-	address uintptr
-	length  int
-}
-
-func (id Identity) Location() Location { return Location{uintptr(id.Address), id.length} }
-
 // sharedText is the length from which we detect that two strings share memory. Shorter strings count as separate copies.
 const sharedText = 64
 
@@ -59,9 +50,9 @@ func sameIdentity(a, b any) bool {
 type Census struct {
 	Extent
 	Copies bool
-	// Compact lists the data that retains no memory but its own, as after decoding or copying. A copy of it would free nothing.
-	Compact map[Location]bool
-	seen    map[Identity]any
+	// IsCompact, if set, reports whether data retains no memory but its own, as after decoding or copying. A copy would free nothing.
+	IsCompact func(Identity) bool
+	seen      map[Identity]any
 }
 
 // Add counts the given data and returns it. If c.Copies is set, Add returns a deep copy, so that the original's memory can be freed. The
@@ -75,7 +66,10 @@ func (c *Census) add(data any, copies bool) any {
 			return seen
 		}
 	}
-	if copies = copies && !c.Compact[id.Location()]; copies {
+	if copies && matters && c.IsCompact != nil {
+		copies = !c.IsCompact(id)
+	}
+	if copies {
 		data = CloneTop(data)
 	}
 	c.AddOwn(data)

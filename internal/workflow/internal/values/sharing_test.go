@@ -35,7 +35,7 @@ func TestACensusCopiesCompactDataOnlyToKeepAPartShared(t *testing.T) {
 	compact := map[string]any{"plain": plain, "inner": []any{shared}}
 	id, _ := IdentityOf(compact)
 	for _, compactFirst := range []bool{true, false} {
-		c := Census{Copies: true, Compact: map[Location]bool{id.Location(): true}}
+		c := Census{Copies: true, IsCompact: func(other Identity) bool { return other == id }}
 		if compactFirst && !Identical(c.Add(compact), compact) {
 			t.Error("compact data was copied")
 		}

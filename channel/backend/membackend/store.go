@@ -341,9 +341,13 @@ func (s *Store) unref(l *log, r *record) {
 
 // leave returns sub's unacked records to the group. An Ordered log redelivers them in order, before any newer record.
 func (s *Store) leave(g *group, sub *subscription) {
-	for _, p := range g.pending {
-		if p.holder == sub {
-			p.holder = nil
+	for i, p := range g.pending {
+		if p.holder != sub {
+			continue
+		}
+		if p.holder = nil; sub.log.ordered {
+			// Ignore acks of the old delivery. They could settle a key's newer record while an older one comes again.
+			g.pending[i] = &pending{rec: p.rec, redelivered: p.redelivered}
 		}
 	}
 	g.free = 0

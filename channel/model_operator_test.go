@@ -210,6 +210,7 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 			moved = append(moved, from.Log)
 		}
 	}
+	time.Sleep(3 * time.Second) // the paused channels keep the old UIDs until the controller deletes them
 	s.change(func() { s.holding = nil })
 	for _, log := range moved {
 		s.must(s.admin.DeleteLog(ctx, log))

@@ -63,6 +63,7 @@ func TestDispatcher_FlowsDoWhatTheModelSays(t *testing.T) {
 		Bubble(t, "the last run ends while the payload store is away", func(t *testing.T) { history(t, 8584) })
 		Bubble(t, "an ack is lost after an event has taken a new order", func(t *testing.T) { history(t, 5601) })
 		Bubble(t, "a copy meets a process that lacks the position of its wait", func(t *testing.T) { history(t, 2443) })
+		Bubble(t, "an inner flow returns while the old UID of its caller is still held", func(t *testing.T) { history(t, 673) })
 	}
 }
 

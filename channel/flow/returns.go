@@ -81,14 +81,17 @@ func (c Context) Return() (Return, Context) {
 // StepOf returns the step that called a nested flow, or nil if its flow or branch was removed. An edit may have moved the step since the
 // call. To find where it is now, call StepFor on the returned step, with the returned flow version.
 func (v *View) StepOf(r Return) (*Step, Steps) {
-	if s := v.steps[r.UID]; s != nil {
+	now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]
+	// After a deleted flow is recreated on Kubernetes, the channels that held its events keep the old UIDs for a while. Such a step is
+	// outside the flow: it would skip the flow's join, and miss its edits.
+	if s := v.steps[r.UID]; s != nil && (s.Part.Flow != "" || now == nil || !now.complete) {
 		return s, r.Steps
 	}
 	// Only r.Steps tells whether a filter or a branch has made the call: filters and branches have different address hashes.
 	if filters := v.rows[rowKey{r.Namespace, r.Flow, true}]; r.Number < r.Steps.Len() && filters.hadAny(r.Steps) {
 		return filters.filterOf(r)
 	}
-	switch now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; {
+	switch {
 	case now == nil:
 	case r.Steps == "" && r.Number < len(now.steps): // the outer flow was deleted and recreated with new UIDs, so match by number
 		if s := now.steps[r.Number]; s != nil && s.Kind == CallsFlow {

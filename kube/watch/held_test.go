@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	eventingduckv1 "knative.dev/eventing/pkg/apis/duck/v1"
 
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
@@ -81,6 +82,39 @@ func TestTheHeldChannelsOfAFlowLeadToEachOther(t *testing.T) {
 		}
 		if _, err := engine(t).Apply(table); err != nil {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A held channel keeps its step's old UID until the controller deletes it. It knows nothing of the recreated flow's joins and edits.
+func TestAnInnerFlowReturnsToTheRecreatedFlowAndNotToItsHeldChannel(t *testing.T) {
+	const position = "greet-kn-sequence-0"
+	step := func(name, uid string) *v1alpha1.SidestepChannel {
+		return inNamespace("a", name, 1, eventingduckv1.SubscriberSpec{UID: types.UID(uid), Name: new(position), SubscriberURI: parsed(t, "http://inner")})
+	}
+	viewOf := func(channels ...*v1alpha1.SidestepChannel) *flow.View {
+		table, _, problems := Table(channels, Options{})
+		v, err := flow.NewView(1, table, nil)
+		if err != nil || len(problems) > 0 {
+			t.Fatal(err, problems)
+		}
+		return v
+	}
+	call := flow.Return{UID: "old", Steps: viewOf(step(position, "old")).Step("old").Steps(), Namespace: "a", Flow: "greet-kn-sequence"}
+	held := step("removed-0", "old")
+	held.Annotations = map[string]string{adminapi.RemovedAnnotation: position}
+	for name, tt := range map[string]struct {
+		view *flow.View
+		want string
+	}{
+		"the flow is deleted":      {viewOf(held), "old"},
+		"only its channel is back": {viewOf(held, inNamespace("a", position, 1)), "old"},
+		"the flow is back":         {viewOf(held, step(position, "new")), "new"},
+	} {
+		if s, _ := tt.view.StepOf(call); s == nil {
+			t.Errorf("%s: the answer has no step to return to, want %q", name, tt.want)
+		} else if s.UID != tt.want {
+			t.Errorf("%s: the answer returns to %q, want %q", name, s.UID, tt.want)
 		}
 	}
 }

@@ -9,12 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/kafka/transport"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
+	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
 func skipIfShort(t *testing.T) {
@@ -72,6 +75,32 @@ func TestReadersLeaveADeposedLeader(t *testing.T) {
 	publish(t, b, log, "after")
 	if d := receive(t, sub); string(d.Data) != "after" {
 		t.Errorf("got %q", d.Data)
+	}
+}
+
+// A leader that becomes a follower must send its readers away. If they stayed, they would get nothing once it lost the new leader.
+func TestOnlyThePartitionsLeaderAnswersAFetch(t *testing.T) {
+	t.Parallel()
+	first, second := kafkabroker.StartPairForTest(t)
+	b := connectTo(t, Config{Brokers: []string{first.Address, second.Address}, Replicas: 2})
+	log := makeLog(t, b, false, "g")
+	publish(t, b, log, "replicated")
+	p := transport.Partition{Topic: topicNamed(t, b, log)}
+	leader, err := b.cluster.Leader(ctxOf(t), p)
+	must(t, err)
+	brokers := b.cluster.Brokers()
+	if len(brokers) != 2 {
+		t.Fatalf("%d brokers, want 2", len(brokers))
+	}
+	for _, broker := range brokers {
+		fetched, err := broker.Poll(ctxOf(t), map[transport.Partition]int64{p: 0}, func(context.Context, int64) error { return nil })
+		must(t, err)
+		switch code := kafka.Error(fetched[0].Code); {
+		case broker == leader && len(fetched[0].Records) == 0:
+			t.Errorf("the leader answers with code %d and no records", code)
+		case broker != leader && code != kafka.NotLeaderForPartition:
+			t.Errorf("the follower answers with code %d, want %d", code, kafka.NotLeaderForPartition)
+		}
 	}
 }
 

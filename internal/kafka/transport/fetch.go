@@ -10,8 +10,12 @@ import (
 	"github.com/segmentio/kafka-go/protocol/fetch"
 )
 
-// This file parses fetch responses of version 11. Unlike kafka-go's parser, it copies each record only once, straight from the
+// This file parses fetch responses of fetchVersion. Unlike kafka-go's parser, it copies each record only once, straight from the
 // connection's buffer.
+
+// fetchVersion is the last version of a fetch that only the partition's leader answers. From version 11, a leader that becomes a follower
+// keeps its readers (KIP-392). If it then loses the new leader, they get neither records nor an error.
+const fetchVersion = 10
 
 var errFetch = errors.New("malformed answer to a fetch")
 
@@ -97,7 +101,6 @@ func parseFetch(b []byte, into *fetchAnswer) error {
 				f.aborted = append(f.aborted, abortedTransaction{producer: r.int64(), first: r.int64()})
 			}
 			slices.SortFunc(f.aborted, func(a, b abortedTransaction) int { return cmp.Compare(a.first, b.first) })
-			r.int32() // preferred replica
 			if n := int(r.int32()); n > 0 {
 				f.Records = r.take(n)
 			}

@@ -139,6 +139,7 @@ func (l *link) open(ctx context.Context, d *dialer, address string) error {
 			l.rawVersions[k.ApiKey] = k.MaxVersion
 		}
 	}
+	l.versions[protocol.Fetch] = min(l.versions[protocol.Fetch], fetchVersion)
 	if d.sasl != nil {
 		return l.authenticate(ctx, d.sasl, address)
 	}

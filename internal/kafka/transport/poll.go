@@ -15,7 +15,6 @@ const (
 	pollBytes          = 2 << 20
 	pollPartitionBytes = 256 << 10
 	pollWaitMillis     = 500
-	parsedFetchVersion = 11 // see parseFetch
 )
 
 // Poll waits briefly for committed records at the given offsets of partitions that b leads. It calls reserve with the size of the
@@ -29,7 +28,7 @@ func (b *Broker) Poll(ctx context.Context, from map[Partition]int64, reserve fun
 	rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
 	var answer fetchAnswer
 	err := b.withLink(ctx, func(ctx context.Context, l *link) error {
-		if l.versions[protocol.Fetch] != parsedFetchVersion {
+		if l.versions[protocol.Fetch] != fetchVersion {
 			return fmt.Errorf("want Kafka 2.3 or later: %w", kafka.UnsupportedVersion)
 		}
 		defer l.begin(ctx)()

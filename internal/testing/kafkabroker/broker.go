@@ -30,6 +30,8 @@ type Options struct {
 	ShortLived bool
 	// Properties are added to the broker's configuration.
 	Properties map[string]string
+
+	first *Broker // if set, the new broker is the second of this one's cluster
 }
 
 // Broker is a Kafka broker that runs in a child process.
@@ -37,6 +39,7 @@ type Broker struct {
 	// Address is the listener without authentication. SecureAddress uses TLS and SASL. Both survive a restart.
 	Address, SecureAddress string
 
+	controller string
 	dir        string
 	classpath  string
 	properties string
@@ -66,7 +69,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 			return nil, err
 		}
 	}
-	b.Address = addresses[0]
+	b.Address, b.controller = addresses[0], addresses[1]
 	if o.Host != "" {
 		_, port, _ := net.SplitHostPort(b.Address)
 		b.Address = net.JoinHostPort(o.Host, port)
@@ -75,7 +78,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 		b.SecureAddress = addresses[2]
 	}
 	b.properties = filepath.Join(o.Dir, "server.properties")
-	text := properties(b, addresses[1], o)
+	text := properties(b, o)
 	if err := os.WriteFile(b.properties, []byte(text), 0o600); err != nil {
 		return nil, err
 	}
@@ -85,7 +88,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 	return b, b.start(ctx)
 }
 
-// clusterID is arbitrary. All brokers can share it, since they never connect to each other.
+// clusterID is arbitrary. All clusters can share it, since they never connect to each other.
 const clusterID = "c2lkZXN0ZXAta2Fma2EtMA"
 
 func (b *Broker) format(ctx context.Context) error {

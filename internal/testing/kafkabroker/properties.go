@@ -8,13 +8,13 @@ import (
 )
 
 // properties returns the broker's configuration. It uses small limits, because tests create many small topics and need a fast start.
-func properties(b *Broker, controller string, o Options) string {
-	listeners, protocols := "PLAINTEXT://"+b.Address+",CONTROLLER://"+controller, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+func properties(b *Broker, o Options) string {
+	listeners, protocols := "PLAINTEXT://"+b.Address, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
 	advertised := "PLAINTEXT://" + b.Address
 	p := map[string]string{
 		"process.roles":                                    "broker,controller",
 		"node.id":                                          "1",
-		"controller.quorum.voters":                         "1@" + controller,
+		"controller.quorum.voters":                         "1@" + b.controller,
 		"controller.listener.names":                        "CONTROLLER",
 		"inter.broker.listener.name":                       "PLAINTEXT",
 		"log.dirs":                                         dataOf(b.dir),
@@ -33,6 +33,11 @@ func properties(b *Broker, controller string, o Options) string {
 		"offsets.topic.segment.bytes":                      "16777216",
 		"broker.session.timeout.ms":                        "2000", // a killed broker can rejoin after this time
 		"broker.heartbeat.interval.ms":                     "500",
+	}
+	if o.first == nil {
+		listeners += ",CONTROLLER://" + b.controller
+	} else {
+		p["process.roles"], p["node.id"], p["controller.quorum.voters"] = "broker", "2", "1@"+o.first.controller
 	}
 	if s := o.Secure; s != nil {
 		listeners += ",SECURE://" + b.SecureAddress

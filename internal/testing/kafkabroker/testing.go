@@ -111,6 +111,13 @@ func StartForTest(t testing.TB, o Options) *TestBroker {
 	return &TestBroker{Address: b.Address, SecureAddress: b.SecureAddress, b: b}
 }
 
+// StartPairForTest returns the two brokers of a cluster for one test. The first is also its controller.
+func StartPairForTest(t testing.TB) (first, second *TestBroker) {
+	t.Helper()
+	first = StartForTest(t, Options{})
+	return first, StartForTest(t, Options{first: first.b})
+}
+
 // Ours reports whether the test started the broker, and so may kill it.
 func (b *TestBroker) Ours() bool { return b.b != nil }
 

@@ -47,6 +47,10 @@ type Harness struct {
 	// Empty is like Restart, but the broker comes back without its data.
 	Empty func(t testing.TB)
 
+	// AwaitJoined waits until the subscriptions have joined their group, and agree on its leader. Set it if Subscribe returns before that,
+	// because a late member may take over from a backend.Leader. If it is nil, no test is skipped.
+	AwaitJoined func(t testing.TB, members []backend.Leader)
+
 	Facts Facts
 }
 

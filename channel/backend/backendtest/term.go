@@ -28,6 +28,14 @@ func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	return s
 }
 
+// awaitJoined waits until the leader can change only if one of the members leaves.
+func (f *fixture) awaitJoined(members []backend.Leader) {
+	f.Helper()
+	if f.h.AwaitJoined != nil {
+		f.h.AwaitJoined(f.TB, members)
+	}
+}
+
 // awaitTerm waits until exactly one of the subscriptions has been the leader for a while. It returns the leader's index and Term.
 func (f *fixture) awaitTerm(members ...backend.Leader) (leads int, term uint64) {
 	f.Helper()
@@ -55,6 +63,7 @@ func termOfOneMember(f *fixture) {
 	b, other := f.connect(), f.connect()
 	log := f.log(b, true, "g")
 	members := []backend.Leader{f.leader(b, log), f.leader(other, log)}
+	f.awaitJoined(members)
 	leads, term := f.awaitTerm(members...)
 	for i := range 3 {
 		f.publish(b, log, fmt.Sprint(i))
@@ -114,6 +123,7 @@ func termAfterClose(f *fixture) {
 	for range 4 {
 		others = append(others, f.leader(f.connect(), log))
 	}
+	f.awaitJoined(others)
 	f.publishRecord(b, log, record("2", "k"))
 	f.closeSub(first)
 	leads, _ := f.awaitTerm(others...)

@@ -68,7 +68,8 @@ func TestThreeFakes(t *testing.T) {
 					Logger: traced(t),
 				})
 			},
-			Facts: backendtest.Facts{AckWait: testAckWait, Patience: time.Minute},
+			AwaitJoined: awaitJoined,
+			Facts:       backendtest.Facts{AckWait: testAckWait, Patience: time.Minute},
 		}
 	})
 }

@@ -3,6 +3,7 @@ package kafkabackend
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
@@ -72,7 +74,31 @@ func newHarness(address string) backendtest.Harness {
 		Cut:   func(t testing.TB, b backend.Backend) { of(t, b).Cut() },
 		Mend:  func(t testing.TB, b backend.Backend) { of(t, b).Mend() },
 		Facts: backendtest.Facts{AckWait: testAckWait, Patience: time.Minute, Leaks: brokertest.ProxyRuns()},
+
+		AwaitJoined: awaitJoined,
 	}
+}
+
+// awaitJoined waits until each member's process has read its own msgEnter, and all of them name the same leader.
+func awaitJoined(t testing.TB, members []backend.Leader) {
+	t.Helper()
+	await.For(t, "the members to join", func() error {
+		leaders := make(map[string]bool)
+		for i, m := range members {
+			g := m.(*member).group
+			g.mu.Lock()
+			status, leader := g.role.status, g.role.leader
+			g.mu.Unlock()
+			if status != in {
+				return fmt.Errorf("member %d is not in the group", i)
+			}
+			leaders[leader] = true
+		}
+		if len(leaders) > 1 {
+			return fmt.Errorf("they name %d leaders", len(leaders))
+		}
+		return nil
+	})
 }
 
 // long reports whether tests that take minutes should run.

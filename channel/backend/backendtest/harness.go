@@ -48,7 +48,7 @@ type Harness struct {
 	Empty func(t testing.TB)
 
 	// AwaitJoined waits until the subscriptions have joined their group, and agree on its leader. Set it if Subscribe returns before that,
-	// because a late member may take over from a backend.Leader. If it is nil, no test is skipped.
+	// because a late member may take over from a backend.Leader. If it is nil, the tests run without waiting.
 	AwaitJoined func(t testing.TB, members []backend.Leader)
 
 	Facts Facts

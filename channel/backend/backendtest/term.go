@@ -28,7 +28,7 @@ func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	return s
 }
 
-// awaitJoined waits until the leader can change only if one of the members leaves.
+// awaitJoined waits until all members have joined their group, so that no late member takes over from the leader.
 func (f *fixture) awaitJoined(members []backend.Leader) {
 	f.Helper()
 	if f.h.AwaitJoined != nil {

@@ -63,16 +63,21 @@ func (r *Run) enter(bytes int) {
 // tidy frees wasted memory: a small slice can keep a large string or list alive. It replaces the run's values, and any extra ones given, by
 // deep copies. It does so only if the run may be retaining more than twice the memory that it needs, plus slack bytes.
 func (r *Run) tidy(slack int, others ...*value) {
-	if r.entered <= slack {
+	wastes := func() bool { return r.entered > slack && r.entered > 2*r.valueMemory(others...)+slack }
+	if !wastes() {
 		return
 	}
-	if memory := r.valueMemory(others...); r.entered > 2*memory+slack {
-		r.meter.Needs(cmp.Or(memory, r.entered))
-		reported := r.entered - r.meter.Kept
-		r.meter.Steps += 2 * r.takeCensus(true, others...)
-		r.entered = r.ledger.counted.Memory
-		r.meter.Kept = max(r.entered-reported, 0)
+	r.meter.Needs(cmp.Or(r.valueMemory(others...), r.entered))
+	// Above MaxData, valueMemory returns the last census, which misses newer data. So measure again before deciding to copy.
+	if r.size(others...) > MaxData {
+		if r.meter.Steps += r.takeCensus(false, others...); !wastes() {
+			return
+		}
 	}
+	reported := r.entered - r.meter.Kept
+	r.meter.Steps += 2 * r.takeCensus(true, others...)
+	r.entered = r.ledger.counted.Memory
+	r.meter.Kept = max(r.entered-reported, 0)
 }
 
 // compactData returns a test for the data that tidy need not copy: decoded values, and large parts that it has copied before.

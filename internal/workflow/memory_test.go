@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/url"
 	"runtime"
+	"runtime/metrics"
 	"strconv"
 	"strings"
 	"testing"
@@ -188,6 +189,43 @@ func TestTidyingCopiesOnlyNewData(t *testing.T) {
 	} {
 		if took-empty > oneCopy*3/2 {
 			t.Errorf("%s of %d KiB: tidying has allocated %d KiB for it", what, oneCopy>>10, (took-empty)>>10)
+		}
+	}
+}
+
+// While a task replaces a value, the run holds both versions. A copy of the two would take four times the run's memory.
+func TestTidyingCopiesNoDataThatIsBeingReplaced(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector changes what is allocated")
+	}
+	nested := func(inner string) string { return strings.Repeat(`{"a":`, 50) + inner + strings.Repeat("}", 50) }
+	// Each version fits into MaxData, but two of them do not.
+	made := "'[range(1000) | [\"x\" * 2000, " + nested(".") + "]]'"
+	oneCopy := MemoryOf([]byte("[" + each(1000, `["`+strings.Repeat("x", 2000)+`",`+nested("#")+"]") + "]"))
+	for what, task := range map[string]string{
+		"a context": "set: '1', export: {as: " + made + "}",
+		"an output": "set: " + made,
+	} {
+		p := mustParse(t, header+"do: [a: {for: {in: '[range(8)]'}, do: [b: {"+task+"}]}, c: {wait: PT1S}]")
+		r, err := p.Start("run", Message{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		// An expression reads the clock every few steps, and tidying never does. So the most that is allocated between two readings is a copy.
+		allocated := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+		metrics.Read(allocated)
+		largest := 0
+		step := r.Advance(func() time.Time {
+			before := allocated[0].Value.Uint64()
+			metrics.Read(allocated)
+			largest = max(largest, int(allocated[0].Value.Uint64()-before))
+			return epoch
+		})
+		if step.Wake.IsZero() {
+			t.Fatalf("%s: got %.200s, want a run that waits", what, describe(step))
+		}
+		if largest < oneCopy/2 || largest > 2*oneCopy {
+			t.Errorf("%s of %d KiB: tidying has allocated %d KiB at once, want one copy", what, oneCopy>>10, largest>>10)
 		}
 	}
 }

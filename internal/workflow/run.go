@@ -316,6 +316,8 @@ func (at *activation) begin() (wanted bool, err error) {
 	if err := at.meter.Spend(stepsOfATask, 0); err != nil {
 		return false, err
 	}
+	// Tidy now, while the run is at its smallest. Once the task has a result, the run also holds the value that the result replaces.
+	at.tidy(meter.LightBytes / 2)
 	at.tick()
 	f.Started = momentOf(at.now)
 	if wanted, err := at.holds(t.when, f.Raw, true); err != nil || !wanted {

@@ -159,8 +159,11 @@ func (r *Run) eachValue(visit func(*value), others ...*value) {
 }
 
 // Size estimates the bytes of the run's data as JSON, with shared parts expanded.
-func (r *Run) Size() (size int) {
-	r.eachValue(func(v *value) { size += v.size })
+func (r *Run) Size() int { return r.size() }
+
+// size is like Size, but includes any extra values given.
+func (r *Run) size(others ...*value) (size int) {
+	r.eachValue(func(v *value) { size += v.size }, others...)
 	return size
 }
 

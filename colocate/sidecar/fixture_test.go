@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -142,8 +141,12 @@ type stepServer struct {
 // newStepServer starts a step. If h is nil, the step echoes each event, with its port appended to the data.
 func newStepServer(t *testing.T, h http.HandlerFunc) *stepServer {
 	t.Helper()
-	s := new(stepServer)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s := nobody(t) // a reserved port, so that no other test answers on it after Close
+	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", s.port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.calls.Add(1)
 		if h == nil {
 			s.extend(w, r)
@@ -151,11 +154,11 @@ func newStepServer(t *testing.T, h http.HandlerFunc) *stepServer {
 		}
 		h(w, r)
 	}))
+	server.Listener.Close()
+	server.Listener = listener
+	server.Start()
 	s.Close = server.Close
 	t.Cleanup(server.Close)
-	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
-	n, _ := strconv.ParseUint(port, 10, 16)
-	s.port = uint16(n)
 	return s
 }
 

@@ -271,7 +271,7 @@ func TestPlacesCountForWhatIsPassedOn(t *testing.T) {
 // A pod must not report ready before its steps listen, because a waiting event is sent to it as soon as it is ready.
 func TestAPodIsReadyWhenItsStepsAnswer(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", nobody(t).port))
 	if err != nil {
 		t.Fatal(err)
 	}

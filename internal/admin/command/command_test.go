@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters/listed"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
 // run runs a command line against the dispatchers of f.
@@ -116,9 +117,11 @@ func TestAnswersOfAllDispatchersAreJoined(t *testing.T) {
 	if !strings.Contains(notes, "three does not answer") || !strings.Contains(notes, "not today") {
 		t.Errorf("of the one that does not answer it says %q", notes)
 	}
-	ended := httptest.NewServer(http.NotFoundHandler())
-	ended.Close()
-	gone := Dispatcher{Name: "gone", Client: &adminapi.Client{URL: ended.URL}}
+	unused, err := freeport.Address()
+	if err != nil {
+		t.Fatal(err)
+	}
+	gone := Dispatcher{Name: "gone", Client: &adminapi.Client{URL: "http://" + unused}}
 	none := &Fleet{Namespace: "shop", Dispatchers: []Dispatcher{gone, served(t, "three", nil)}}
 	if _, notes, status := run(t, "kubectl-sidestep", none, "flows"); status == 0 || !strings.Contains(notes, "not today") {
 		t.Errorf("where one is gone, and the other says what is wrong: %d, %s", status, notes)

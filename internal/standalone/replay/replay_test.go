@@ -17,6 +17,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
@@ -103,8 +104,11 @@ func write(t *testing.T, text string) string {
 }
 
 func TestAnEventRunsFromWhereItEntersAndEachStepOnce(t *testing.T) {
-	s, gone := newSteps(t), newSteps(t)
-	gone.Close()
+	s := newSteps(t)
+	gone, err := freeport.Address() // reserved, or the replay's own dispatcher could get the port
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Setenv("TMPDIR", t.TempDir())
 	const first, second = "channel: shop/greet-kn-sequence-0", "channel: shop/greet-kn-sequence-1, subscription: shop/greet-kn-sequence-1"
 	for _, tt := range []struct {
@@ -126,7 +130,7 @@ func TestAnEventRunsFromWhereItEntersAndEachStepOnce(t *testing.T) {
 		{"to a step on another machine", second, "", "", "http://two.example.com", ErrHeld, "", "write an address of this machine in place of http://two.example.com/two"},
 		{"to a reply address on another machine", second, "  reply: {uri: http://two.example.com}\n", "", s.URL, ErrHeld, "/two /three", "http://two.example.com"},
 		{"with an answer to an admin address", second, "  reply: {uri: \"" + s.URL + "/api/v1/delivered/replay?all=true\"}\n", "", s.URL, ErrHeld, "/two /three", "which has a dispatcher change something"},
-		{"to a step that does not run", second, "", "", gone.URL, ErrFailed, "", "failed again: two/two gave no answer"},
+		{"to a step that does not run", second, "", "", "http://" + gone, ErrFailed, "", "failed again: two/two gave no answer"},
 		{"of a Trigger that would not want it", "channel: shop/bill-kn-trigger", "", "", s.URL, nil, "/bill", "went through"},
 		{"that no Trigger wants", "channel: shop/hub-kn-broker", "", "", s.URL, nil, "", "went through"},
 	} {

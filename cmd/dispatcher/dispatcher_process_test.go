@@ -31,6 +31,10 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "standalone" {
 		main()
 	}
+	if len(os.Args) == 3 && os.Args[1] == callTimerCommand {
+		timeCalls(os.Args[2])
+		os.Exit(1)
+	}
 	// Use a separate transport, because httptest.Server.Close closes the idle connections of the default one.
 	http.DefaultClient.Transport = new(http.Transport)
 	code := m.Run()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"fmt"
 	"io"
@@ -121,17 +122,32 @@ func startBoundsTrial(t *testing.T) *boundsTrial {
 			}
 		}
 	})
-	watching.Go(func() {
-		for sleep.For(t.Context(), 50*time.Millisecond) {
-			began := time.Now()
-			if status, text := b.post("/other/greet", "{}"); status != http.StatusOK {
-				t.Errorf("the workflow of another namespace answers %d %s", status, text)
-				return
-			}
-			b.slowest.Store(max(b.slowest.Load(), int64(time.Since(began))))
-		}
-	})
+	watching.Go(func() { b.timeGreetings(t) })
 	return b
+}
+
+// timeGreetings runs the call timer until the test ends, and records its slowest greeting.
+func (b *boundsTrial) timeGreetings(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], callTimerCommand, "http://"+b.listen+"/other/greet")
+	cmd.SysProcAttr, cmd.Stderr = childAttr(), os.Stderr
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		took, err := time.ParseDuration(lines.Text())
+		if err != nil {
+			t.Errorf("the workflow of another namespace answers %s", lines.Text())
+		}
+		b.slowest.Store(max(b.slowest.Load(), int64(took)))
+	}
+	if err := cmd.Wait(); t.Context().Err() == nil {
+		t.Errorf("the call timer has ended before the test: %v", err)
+	}
 }
 
 var residentPeak = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)

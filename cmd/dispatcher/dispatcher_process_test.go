@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	}
 	if len(os.Args) == 3 && os.Args[1] == callTimerCommand {
 		timeCalls(os.Args[2])
-		os.Exit(1)
+		os.Exit(0)
 	}
 	// Use a separate transport, because httptest.Server.Close closes the idle connections of the default one.
 	http.DefaultClient.Transport = new(http.Transport)

@@ -90,7 +90,7 @@ func (b *boundsTrial) greeter(seed uint64) string {
 }
 
 func (b *boundsTrial) post(path, body string) (int, string) {
-	return ask(http.MethodPost, "http://"+b.listen+path, []byte(body), "Content-Type", "application/json", "Prefer", "wait=100")
+	return postAndWait("http://"+b.listen+path, body)
 }
 
 func startBoundsTrial(t *testing.T) *boundsTrial {
@@ -130,6 +130,12 @@ func startBoundsTrial(t *testing.T) *boundsTrial {
 func (b *boundsTrial) timeGreetings(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], callTimerCommand, "http://"+b.listen+"/other/greet")
 	cmd.SysProcAttr, cmd.Stderr = childAttr(), os.Stderr
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	cmd.Cancel = in.Close // the default is a kill, which would hide a greeting that still hangs
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

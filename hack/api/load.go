@@ -143,3 +143,25 @@ func (m *module) Import(pkg string) (_ *types.Package, err error) {
 	m.checked[pkg] = p
 	return p, nil
 }
+
+var foreignType = regexp.MustCompile(`([\w./-]+)\.(\w+)`)
+
+// resolveAliases replaces the types in a released entry that a dependency has since moved, leaving an alias, by their names of today.
+func (m *module) resolveAliases(entry string) string {
+	return foreignType.ReplaceAllStringFunc(entry, func(name string) string {
+		parts := foreignType.FindStringSubmatch(name)
+		if m.compiled[parts[1]] == "" {
+			return name
+		}
+		p, err := m.foreign.Import(parts[1])
+		if err != nil {
+			return name
+		}
+		if o, isType := p.Scope().Lookup(parts[2]).(*types.TypeName); isType && o.IsAlias() {
+			if t, isNamed := types.Unalias(o.Type()).(*types.Named); isNamed {
+				return types.TypeString(t, nil)
+			}
+		}
+		return name
+	})
+}

@@ -49,6 +49,9 @@ func run(tree, lists, release string) error {
 		return err
 	}
 	api := describe(m)
+	for i, entry := range released {
+		released[i] = m.resolveAliases(entry)
+	}
 	if release != "" {
 		return writeEntries(filepath.Join(lists, "released", release+".txt"), api.addedSince(released))
 	}

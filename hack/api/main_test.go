@@ -80,3 +80,15 @@ func TestAReleaseListsOnlyWhatItAdds(t *testing.T) {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
+
+func TestADependencyMayMoveATypeIfItLeavesAnAlias(t *testing.T) {
+	tree := treeWith(t, `package shop; import "os"; func Mode() os.FileMode { return 0 }`)
+	for result, refused := range map[string]bool{"os.FileMode": false, "io/fs.FileMode": false, "os.FileInfo": true, "os.File": true} {
+		if err := os.WriteFile(filepath.Join(tree, "released", "v1.txt"), []byte("shop.Mode func() "+result), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if err := run(tree, tree, ""); (err != nil) != refused {
+			t.Errorf("released with %s: got %v, want a refusal: %t", result, err, refused)
+		}
+	}
+}

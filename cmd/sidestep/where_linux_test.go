@@ -132,5 +132,10 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	w.until("is completed", "why paid-1")
 	w.types("why paid-1")
 	w.types("why nobody")
+
+	// On a busy machine a call that is under way has first waited a millisecond or more, and the sum then shows that wait.
+	transcript := strings.ReplaceAll(w.transcript.String(), " + waits TIME", "")
+	w.transcript.Reset()
+	w.transcript.WriteString(transcript)
 	w.compare("where.txt")
 }

@@ -72,7 +72,7 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	order("small", "20")
 	// The small order must ship first: merely opening the link must not have approved the large one.
 	prints("order of 20 is shipped")
-	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil { // RunResponse waits for the next page
+	if _, err := chromedp.RunResponse(person, chromedp.Click(chromedp.CSS("button"))); err != nil { // RunResponse waits for the next page
 		t.Fatal(err)
 	}
 	do(t, person, says("main", "the flow goes on"))
@@ -82,7 +82,7 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	order("unwanted", "2500")
 	prints("?answer=approved")
 	do(t, person, chromedp.Navigate(prints("?answer=refused")), says("main", "waits for your answer"))
-	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil {
+	if _, err := chromedp.RunResponse(person, chromedp.Click(chromedp.CSS("button"))); err != nil {
 		t.Fatal(err)
 	}
 	prints("order of 2500 is not shipped")

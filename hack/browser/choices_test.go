@@ -55,11 +55,11 @@ spec:
 	defer cancel()
 	var elements string
 	do(t, person, chromedp.Navigate(link), says("blockquote", text),
-		chromedp.Evaluate(`[...document.querySelectorAll("button, img")].map(e => e.textContent).join()`, &elements))
+		evaluate(&elements, `[...document.querySelectorAll("button, img")].map(e => e.textContent).join()`))
 	if elements != "approved,refused" {
 		t.Errorf("the page has the buttons and images %q", elements)
 	}
-	if _, err := chromedp.RunResponse(person, chromedp.Click("form:last-child button", chromedp.ByQuery)); err != nil {
+	if _, err := chromedp.RunResponse(person, chromedp.Click(chromedp.CSS("form:last-child button"))); err != nil {
 		t.Fatal(err)
 	}
 	do(t, person, says("main", "the flow goes on"))

@@ -19,7 +19,7 @@ func findChromium() string {
 }
 
 // browse starts a browser with a fresh profile in the empty directory folder. The browser makes no requests of its own.
-func browse(ctx context.Context, path, folder string) (context.Context, context.CancelFunc) {
+func browse(ctx context.Context, path, folder string, tabOptions ...chromedp.ContextOption) (context.Context, context.CancelFunc) {
 	options := []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(path), chromedp.UserDataDir(folder), chromedp.Headless, chromedp.DisableGPU,
 		chromedp.NoFirstRun, chromedp.WindowSize(1240, 860),
@@ -32,6 +32,6 @@ func browse(ctx context.Context, path, folder string) (context.Context, context.
 		options = append(options, chromedp.NoSandbox)
 	}
 	started, stop := chromedp.NewExecAllocator(ctx, options...)
-	tab, closeTab := chromedp.NewContext(started, chromedp.WithErrorf(func(string, ...any) {}))
+	tab, closeTab := chromedp.NewContext(started, append(tabOptions, chromedp.WithErrorf(func(string, ...any) {}))...)
 	return tab, func() { closeTab(); stop() }
 }

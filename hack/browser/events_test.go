@@ -21,7 +21,7 @@ func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	listed := func(n int) chromedp.Action {
+	listed := func(n int) action {
 		return until(fmt.Sprintf(`document.querySelectorAll(".event").length === %d`, n))
 	}
 	do(t, tab, listed(50), says(".event .in", "notify"), says(".legend", "stored first"),
@@ -32,19 +32,19 @@ func TestTheListOfEventsGoesOnWithOlderOnes(t *testing.T) {
 }
 
 // choose sets a form field as a user would.
-func choose(selector, value string) chromedp.Action {
-	return chromedp.Evaluate(fmt.Sprintf(`{
+func choose(selector, value string) action {
+	return chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`{
 		const field = document.querySelector(%q)
 		field.value = %q
 		field.dispatchEvent(new Event("change", { bubbles: true }))
-	}`, selector, value), nil)
+	}`, selector, value))
 }
 
 // With no events yet, the page shows a command that posts the first one. That command must work.
 func TestAFirstEventIsAtHand(t *testing.T) {
 	s, tab := visit(t)
 	var command string
-	do(t, tab, click(`nav a[href="#events"]`), says("#view", "A first event"), chromedp.Text(".post pre", &command, chromedp.ByQuery))
+	do(t, tab, click(`nav a[href="#events"]`), says("#view", "A first event"), into(&command, chromedp.Text(chromedp.CSS(".post pre"))))
 	run := func(id string) {
 		if out, err := exec.CommandContext(t.Context(), "sh", "-c", strings.Replace(command, "ce-id: 1", "ce-id: "+id, 1)).Output(); err != nil || !strings.Contains(string(out), " 202 ") {
 			t.Fatalf("%s\nanswers %q, %v", command, out, err)
@@ -52,7 +52,7 @@ func TestAFirstEventIsAtHand(t *testing.T) {
 	}
 	run("by-hand")
 	do(t, tab, says(".event", "by-hand"), click(`nav a[href="#flows"]`), click(`[data-do="post"][data-flow="Brokermedia/studio"]`),
-		says(".post code", s.events+"/media/studio-kn-broker"), chromedp.Text(".post pre", &command, chromedp.ByQuery),
+		says(".post code", s.events+"/media/studio-kn-broker"), into(&command, chromedp.Text(chromedp.CSS(".post pre"))),
 		click(`[data-do="copy"]`), says(`[data-do="copy"]`, "Copied"))
 	run("a-picture") // the command shown for the Broker must post an event that a Trigger matches
 	for end := time.Now().Add(20 * time.Second); s.calls("thumb") == 0; time.Sleep(20 * time.Millisecond) {

@@ -11,16 +11,16 @@ import (
 )
 
 // lists waits until the list shows exactly the given runs.
-func lists(ids string) chromedp.Action {
+func lists(ids string) action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(".runs .id")].map(e => e.textContent).sort().join(" ") === %q`, ids))
 }
 
-func filter(name, value string) chromedp.Action {
+func filter(name, value string) action {
 	return until(fmt.Sprintf(`(e => e && (e.value = %q, e.dispatchEvent(new Event("change", { bubbles: true }))))(document.querySelector('[data-look=%q]'))`, value, name))
 }
 
-func goTo(address string) chromedp.Action {
-	return chromedp.Evaluate(fmt.Sprintf("location.hash = %q", address), nil)
+func goTo(address string) action {
+	return chromedp.Evaluate[chromedp.Void](fmt.Sprintf("location.hash = %q", address))
 }
 
 func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
@@ -40,7 +40,7 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 		filter("slower-than", "1h"), says("#title", "No such run"),
 		goTo("#runs"), says(".heads", "State"), filter("ended", "hour"), lists("order-1 order-2 order-4"), filter("caught", "true"), lists("order-2"),
 		click(".runs .id"), says(".fates", "Caught at task pay/charge: Answered 402"), until(`document.querySelector(".lanes ~ .recorded")`),
-		goTo("#flows"), says(".flow", "backend embedded"), chromedp.SendKeys("#find", "order-3", chromedp.ByQuery), lists("order-3"),
+		goTo("#flows"), says(".flow", "backend embedded"), chromedp.SendKeys(chromedp.CSS("#find"), "order-3"), lists("order-3"),
 		goTo("#flows?find=customer%3D7"), lists("order-1 order-2"), goTo("#flows?find=unrecorded"), lists("unrecorded"),
 		goTo("#events?find=order-2"), says(".event.faulted .state", "faulted"))
 

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 )
 
@@ -141,15 +140,13 @@ func (s *stage) trade(ctx context.Context) error {
 
 func (p *picture) take(tab context.Context, page, file string) error {
 	var png []byte
-	actions := []chromedp.Action{
-		emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{
-			{Name: "prefers-color-scheme", Value: p.scheme}, {Name: "prefers-reduced-motion", Value: "reduce"},
-		}),
+	actions := []action{
+		emulateScheme(p.scheme),
 		chromedp.EmulateViewport(p.width, p.height),
 		chromedp.Navigate("about:blank"), chromedp.Navigate(page + p.at),
-		chromedp.WaitVisible(p.ready, chromedp.ByQuery), chromedp.Sleep(300 * time.Millisecond), chromedp.CaptureScreenshot(&png),
+		chromedp.WaitVisible(chromedp.CSS(p.ready)), chromedp.Sleep(300 * time.Millisecond), into(&png, chromedp.CaptureScreenshot()),
 	}
-	if err := chromedp.Run(tab, actions...); err != nil {
+	if err := chromedp.Do(tab, actions...); err != nil {
 		return err
 	}
 	return os.WriteFile(file, png, 0o644)

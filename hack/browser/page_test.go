@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/cdproto/page"
@@ -51,8 +50,8 @@ func visit(t *testing.T, flags ...string) (*stage, context.Context) {
 
 func visitFlows(t *testing.T, flows string, flags ...string) (*stage, context.Context) {
 	t.Helper()
-	s, tab := newStage(t, flows, flags...)
-	chromedp.ListenTarget(tab, func(event any) {
+	s, ctx := openStage(t, flows, flags...)
+	tab := openTab(ctx, t, chromedp.WithListener(func(event any) {
 		switch e := event.(type) {
 		case *network.EventRequestWillBeSent:
 			if strings.HasPrefix(e.Request.URL, "http") && !strings.HasPrefix(e.Request.URL, s.page) {
@@ -60,19 +59,26 @@ func visitFlows(t *testing.T, flows string, flags ...string) (*stage, context.Co
 			}
 		case *log.EventEntryAdded:
 			// Browsers log every status of 400 or more as an error. Ignore the expected 502 of a failed flow.
-			if e.Entry.Level == log.LevelError && !(strings.Contains(e.Entry.URL, "/api/v1/send?") && strings.Contains(e.Entry.Text, "502")) {
+			if e.Entry.Level == log.EntryLevelError && !(strings.Contains(e.Entry.URL, "/api/v1/send?") && strings.Contains(e.Entry.Text, "502")) {
 				t.Errorf("the console says %s (%s)", e.Entry.Text, e.Entry.URL)
 			}
 		case *runtime.EventExceptionThrown:
 			t.Errorf("a script of the page fails: %v", e.ExceptionDetails)
 		}
-	})
-	do(t, tab, network.Enable(), log.Enable(), chromedp.Navigate(s.page))
+	}))
+	do(t, tab, chromedp.Navigate(s.page))
 	return s, tab
 }
 
 // newStage starts a dispatcher with steps, and a browser with no page open.
 func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Context) {
+	t.Helper()
+	s, ctx := openStage(t, flows, flags...)
+	return s, openTab(ctx, t)
+}
+
+// openStage starts a dispatcher with steps, and returns the context that bounds the test.
+func openStage(t *testing.T, flows string, flags ...string) (*stage, context.Context) {
 	t.Helper()
 	// t.Context ends before cleanups run. Detach from it, so that the dispatcher can shut down gracefully.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
@@ -86,8 +92,12 @@ func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Cont
 			t.Error(err)
 		}
 	})
+	return s, ctx
+}
+
+func openTab(ctx context.Context, t *testing.T, options ...chromedp.ContextOption) context.Context {
 	profile := t.TempDir()
-	tab, stop := browse(ctx, chromium, profile)
+	tab, stop := browse(ctx, chromium, profile, options...)
 	t.Cleanup(func() {
 		stop()
 		// Retry the removal, because the browser's child processes outlive it for a moment and may still create files.
@@ -95,31 +105,35 @@ func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Cont
 			time.Sleep(50 * time.Millisecond)
 		}
 	})
-	return s, tab
+	return tab
 }
 
-func do(t *testing.T, tab context.Context, actions ...chromedp.Action) {
+func do(t *testing.T, tab context.Context, actions ...action) {
 	t.Helper()
-	if err := chromedp.Run(tab, actions...); err != nil {
-		var seen string
-		_ = chromedp.Run(tab, chromedp.Text("body", &seen, chromedp.ByQuery))
+	if err := chromedp.Do(tab, actions...); err != nil {
+		seen, _ := chromedp.Run(tab, chromedp.Text(chromedp.CSS("body")))
 		t.Fatalf("%v; the page says:\n%s", err, seen)
 	}
 }
 
+// evaluate stores the value of a JavaScript expression, or of the promise that it returns.
+func evaluate[T any](result *T, expression string) action {
+	return into(result, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
+}
+
 // until waits until a JavaScript expression is true.
-func until(condition string) chromedp.Action {
-	return chromedp.Poll(condition, nil, chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(time.Minute))
+func until(condition string) action {
+	return chromedp.Poll[chromedp.Void](condition, chromedp.WithPollingInterval(50*time.Millisecond), chromedp.WithPollingTimeout(time.Minute))
 }
 
 // says waits until an element that matches selector contains text.
-func says(selector, text string) chromedp.Action {
+func says(selector, text string) action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
 
 // click waits until an element is shown, enabled and not covered, and clicks it. It does so in one script: the
 // page is live, and may move or replace the element between two commands to the browser.
-func click(selector string) chromedp.Action {
+func click(selector string) action {
 	return until(fmt.Sprintf(`(e => {
 		if (!e || e.disabled) return false
 		e.scrollIntoView({ block: "center", inline: "center", behavior: "instant" })
@@ -156,7 +170,7 @@ func TestFollowAnEvent(t *testing.T) {
 	post(t, s, "order-1", "a lamp")
 	do(t, tab,
 		click(`nav a[href="#events"]`), says(".event", "order-1"),
-		chromedp.SendKeys("#find", "order-1", chromedp.ByQuery), says("h1", "1 event found"),
+		chromedp.SendKeys(chromedp.CSS("#find"), "order-1"), says("h1", "1 event found"),
 		click(`[data-do="troubled"]`), says("h1", "0 events found"), click(`[data-do="troubled"]`), says("h1", "1 event found"),
 		click(".event"), says("h1", "order-1"), says(".fate", "completed"),
 		says(".timeline li:nth-child(2)", "check"), says(".timeline li:nth-child(3)", "called directly"),
@@ -180,7 +194,7 @@ func TestEscapeClosesWhatWasOpenedLast(t *testing.T) {
 	s, tab := visit(t)
 	escape := chromedp.KeyEvent("\x1b")
 	price := `.box[data-step="shop/orders-kn-sequence-1"]`
-	do(t, tab, chromedp.WaitVisible(price, chromedp.ByQuery), click(price), says(".details", "Pause"),
+	do(t, tab, chromedp.WaitVisible(chromedp.CSS(price)), click(price), says(".details", "Pause"),
 		escape, until(`!document.querySelector(".details") && document.activeElement.matches(".box")`))
 	s.broken.Store(true)
 	post(t, s, "order-1", "a lamp")
@@ -203,7 +217,7 @@ func TestLabelsOfALongTimelineStayApart(t *testing.T) {
 	for _, width := range []int64{390, 1180} {
 		var overlap bool
 		do(t, tab, chromedp.EmulateViewport(width, 800), chromedp.Navigate("about:blank"), chromedp.Navigate(s.page+"#event?id=order-1"),
-			until(`document.querySelectorAll(".timeline li").length > 6`), chromedp.Evaluate(overlaps, &overlap))
+			until(`document.querySelectorAll(".timeline li").length > 6`), evaluate(&overlap, overlaps))
 		if overlap {
 			t.Errorf("labels overlap where the page is %d wide", width)
 		}
@@ -223,7 +237,7 @@ func TestSendADeadLetterAgain(t *testing.T) {
 	wantCalls(t, s, "ship", 1) // only the selected dead letter was sent again
 	do(t, tab,                 // the user can decline the confirmation
 		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"),
-		chromedp.Evaluate(`document.querySelector("#question").onclose = () => { window.answered = true }; 0`, nil),
+		chromedp.Evaluate[chromedp.Void](`document.querySelector("#question").onclose = () => { window.answered = true }; 0`),
 		click(`#question [value="no"]`), until(`window.answered`), // wait, as the dialog closes one frame later
 		says("h1", "1 dead letter"),
 		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped."), says("h1", "No dead letter"))
@@ -233,14 +247,14 @@ func TestSendADeadLetterAgain(t *testing.T) {
 func TestPauseAStep(t *testing.T) {
 	s, tab := visit(t)
 	price := `.box[data-step="shop/orders-kn-sequence-1"]`
-	do(t, tab, chromedp.WaitVisible(price, chromedp.ByQuery), click(price), says(".details", "Pause"), click(`[data-what="pause"]`), says(price, "paused"))
+	do(t, tab, chromedp.WaitVisible(chromedp.CSS(price)), click(price), says(".details", "Pause"), click(`[data-what="pause"]`), says(price, "paused"))
 	post(t, s, "order-1", "a lamp")
 	do(t, tab, says(price, "paused, 1 waits"))
 	if n := s.calls("price"); n != 0 {
 		t.Errorf("the paused step was called %d times", n)
 	}
 	do(t, tab, click(`[data-what="resume"]`), until(fmt.Sprintf(`!document.querySelector(%q).textContent.includes("paused")`, price)))
-	paused := func(steps int) chromedp.Action {
+	paused := func(steps int) action {
 		return until(fmt.Sprintf(`document.querySelectorAll(".box.paused").length === %d`, steps))
 	}
 	do(t, tab, says(".details", "Pause all 3 steps"), click(`[data-flow="shop/orders"][data-what="pause"]`), paused(3),
@@ -259,7 +273,7 @@ func TestStepsThatShareAPod(t *testing.T) {
 			t.Fatal(err)
 		}
 		var together bool
-		do(t, tab, chromedp.Evaluate(`document.querySelectorAll('[aria-label="Sequence archive/scan"] .band').length === 2`, &together))
+		do(t, tab, evaluate(&together, `document.querySelectorAll('[aria-label="Sequence archive/scan"] .band').length === 2`))
 		if together {
 			break
 		}
@@ -293,7 +307,7 @@ func TestTextOfEventsStaysText(t *testing.T) {
 			do(t, tab, click(`nav a[href="#events"]`), says(".event", hostile), click(".event"), says("h1", hostile), says(".timeline q", "<b>Elm</b>"))
 			var title string
 			var foreign int
-			do(t, tab, chromedp.Title(&title), chromedp.Evaluate(`document.querySelectorAll("main img, main script").length`, &foreign))
+			do(t, tab, into(&title, chromedp.Title()), evaluate(&foreign, `document.querySelectorAll("main img, main script").length`))
 			if strings.Contains(title, "taken over") || foreign != 0 {
 				t.Errorf("the title is %q, and the events brought %d elements", title, foreign)
 			}
@@ -326,7 +340,7 @@ spec:
 	}
 	s, tab := visitFlows(t, many.String())
 	do(t, tab, says("h1", "All 1000 flows"), until(`document.querySelectorAll(".flow").length < 200`))
-	do(t, tab, chromedp.SendKeys("#find", "flow-999", chromedp.ByQuery), until(`document.querySelectorAll(".flow").length === 1`))
+	do(t, tab, chromedp.SendKeys(chromedp.CSS("#find"), "flow-999"), until(`document.querySelectorAll(".flow").length === 1`))
 	s.broken.Store(true) // a failing flow must move to the top of the list
 	if err := s.post(t.Context(), "team-19/flow-999-kn-sequence-0", "1", "order", ""); err != nil {
 		t.Fatal(err)
@@ -354,7 +368,7 @@ func TestThePageIsAccessible(t *testing.T) {
 	if err := s.post(t.Context(), "shop/order", "run-1", "order", "no JSON"); err != nil {
 		t.Fatal(err)
 	}
-	do(t, tab, says("#dead-count", "2"), page.SetBypassCSP(true))
+	do(t, tab, says("#dead-count", "2"), protocolCall(page.SetBypassCSP, page.SetBypassCSPParams{Enabled: true}))
 	for _, at := range []struct{ address, ready string }{
 		{"#flows?step=shop/orders-kn-sequence-1", "#view:has(.task) .details"},
 		{"#events", ".event"},
@@ -368,14 +382,11 @@ func TestThePageIsAccessible(t *testing.T) {
 				var problems []string
 				var wide bool
 				do(t, tab,
-					emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{
-						{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"},
-					}),
+					emulateScheme(scheme),
 					chromedp.EmulateViewport(width, 800), chromedp.Navigate("about:blank"), chromedp.Navigate(s.page+at.address),
-					chromedp.WaitVisible(at.ready, chromedp.ByQuery), chromedp.Evaluate(string(axe), nil),
-					chromedp.Evaluate(`axe.run().then(r => r.violations.map(v => v.id + ": " + v.nodes.map(n => n.target).join(", ")))`, &problems,
-						func(p *runtime.EvaluateParams) *runtime.EvaluateParams { return p.WithAwaitPromise(true) }),
-					chromedp.Evaluate(`document.documentElement.scrollWidth > innerWidth`, &wide))
+					chromedp.WaitVisible(chromedp.CSS(at.ready)), chromedp.Evaluate[chromedp.Void](string(axe)),
+					evaluate(&problems, `axe.run().then(r => r.violations.map(v => v.id + ": " + v.nodes.map(n => n.target).join(", ")))`),
+					evaluate(&wide, `document.documentElement.scrollWidth > innerWidth`))
 				if len(problems) > 0 || wide {
 					t.Errorf("%s, %s, %d wide: scrolls sideways %v, %s", at.address, scheme, width, wide, strings.Join(problems, "; "))
 				}

@@ -17,5 +17,5 @@ func TestARunIsListedAndCancelledOnThePage(t *testing.T) {
 	do(t, tab, says(".details a", "Its waiting runs"), click(`nav a[href="#runs"]`), says("#title", "2 unfinished runs"), says(".runs li", "the step to resume"),
 		click(`[data-do="cancel"][data-id="order-1"]`), says("#question-text", "Cancel order-1?"), click("#question-yes"),
 		says("#note-text", "order-1 is cancelled"), says("#title", "1 unfinished run"),
-		chromedp.Evaluate(`location.hash = "#event?id=order-1"`, nil), says(".fate", "cancelled"))
+		chromedp.Evaluate[chromedp.Void](`location.hash = "#event?id=order-1"`), says(".fate", "cancelled"))
 }

@@ -17,13 +17,13 @@ spec:
 
 func TestThePageSendsAnEventAndShowsWhatCameBack(t *testing.T) {
 	s, tab := visitFlows(t, flows+quoting)
-	open := func(flow string) chromedp.Action {
-		return chromedp.Tasks{click(`[data-do="post"][data-flow="Sequenceshop/` + flow + `"]`), click(`[data-send="shop/` + flow + `-kn-sequence-0"]`)}
+	open := func(flow string) action {
+		return chromedp.Steps(click(`[data-do="post"][data-flow="Sequenceshop/`+flow+`"]`), click(`[data-send="shop/`+flow+`-kn-sequence-0"]`))
 	}
 	send, result := click(`.send [name="send"]`), `.send [role="status"]`
-	do(t, tab, open("quote"), chromedp.SendKeys(`.send [name="data"]`, "<b>a/b</b>", chromedp.ByQuery), send,
+	do(t, tab, open("quote"), chromedp.SendKeys(chromedp.CSS(`.send [name="data"]`), "<b>a/b</b>"), send,
 		says(result, "Answered after"), says(result, "type: hello"), says(result, "<b>a/b</b>"),
-		chromedp.SendKeys(`.send [name="attributes"]`, "Wrong ", chromedp.ByQuery), send, says(result, "is no attribute"),
+		chromedp.SendKeys(chromedp.CSS(`.send [name="attributes"]`), "Wrong "), send, says(result, "is no attribute"),
 		click(`.send .plain`), until(`!document.querySelector(".send")`))
 	do(t, tab, open("orders"), send, says(result, "without an answer"))
 	s.broken.Store(true)

@@ -30,7 +30,7 @@ func TestAStepShowsItsLastHour(t *testing.T) {
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		t.Fatal(err)
 	}
-	do(t, tab, says(".hour li:nth-child(3)", "1 at most, 1 now"), chromedp.WaitVisible(".hour .lag rect", chromedp.ByQuery))
+	do(t, tab, says(".hour li:nth-child(3)", "1 at most, 1 now"), chromedp.WaitVisible(chromedp.CSS(".hour .lag rect")))
 }
 
 // shadowed is YAML for a step whose events are also copied to a shadow service, and for Triggers that all call the same address.

@@ -14,12 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 )
 
 // arrive runs an action that opens a page, and waits until the tab shows the text, possibly after redirects.
-func arrive(t *testing.T, tab context.Context, text string, by chromedp.Action) {
+func arrive(t *testing.T, tab context.Context, text string, by action) {
 	t.Helper()
 	do(t, tab, by)
 	var seen string
@@ -27,7 +26,7 @@ func arrive(t *testing.T, tab context.Context, text string, by chromedp.Action) 
 		if time.Now().After(end) {
 			t.Fatalf("the page never says %q, but:\n%s", text, seen)
 		}
-		_ = chromedp.Run(tab, chromedp.Evaluate(`document.readyState === "complete" ? document.body.textContent : ""`, &seen))
+		_ = chromedp.Do(tab, evaluate(&seen, `document.readyState === "complete" ? document.body.textContent : ""`))
 	}
 }
 
@@ -35,9 +34,8 @@ func arrive(t *testing.T, tab context.Context, text string, by chromedp.Action) 
 // returns the error that the page's script sees.
 func calls(t *testing.T, tab context.Context, method, path string) (answer string) {
 	t.Helper()
-	do(t, tab, chromedp.Evaluate(fmt.Sprintf(
-		`fetch(%q, {method: %q}).then(async r => r.status + " " + (await r.text()).slice(0, 200), e => String(e))`, path, method),
-		&answer, func(p *runtime.EvaluateParams) *runtime.EvaluateParams { return p.WithAwaitPromise(true) }))
+	do(t, tab, evaluate(&answer, fmt.Sprintf(
+		`fetch(%q, {method: %q}).then(async r => r.status + " " + (await r.text()).slice(0, 200), e => String(e))`, path, method)))
 	return answer
 }
 
@@ -97,9 +95,9 @@ func TestOnlyTheLinkOpensThePageOfTheCommand(t *testing.T) {
 	}))
 	defer terminal.Close()
 	arrive(t, tab, "Open", chromedp.Navigate(strings.Replace(terminal.URL, "127.0.0.1", "terminal.example", 1)))
-	arrive(t, tab, "orders", chromedp.Click("a", chromedp.ByQuery))
+	arrive(t, tab, "orders", chromedp.Click(chromedp.CSS("a")))
 	var at string
-	do(t, tab, chromedp.Location(&at))
+	do(t, tab, into(&at, chromedp.Location()))
 	if at != link[1]+"#flows" && at != link[1] {
 		t.Errorf("the address is %s, want one without the key", at)
 	}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 )
 
@@ -22,12 +21,12 @@ var screenshots = flag.String("screenshots", "", "`FOLDER` for pictures of the w
 func taskBox(path string) string { return fmt.Sprintf(`.task[data-task=%q]`, path) }
 
 // has waits until exactly the given tasks, in definition order, match a selector.
-func has(selector, paths string) chromedp.Action {
+func has(selector, paths string) action {
 	return until(fmt.Sprintf(`[...document.querySelectorAll(%q)].map(e => e.dataset.task).join(" ") === %q`, ".task"+selector, paths))
 }
 
 // line waits until the edge between two top-level tasks is drawn as taken, or as not taken.
-func line(from, to int, taken bool) chromedp.Action {
+func line(from, to int, taken bool) action {
 	return until(fmt.Sprintf(`document.querySelector('[data-line="%d %d read"]')?.matches(".direct") === %t`, from, to, taken))
 }
 
@@ -83,16 +82,14 @@ func TestAWorkflowIsDrawnWithItsRuns(t *testing.T) {
 			width  int64
 		}{{"light", 360}, {"dark", 1180}, {"dark", 390}, {"light", 1180}} {
 			var found []string
-			do(t, tab, emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{
-				{Name: "prefers-color-scheme", Value: look.scheme}, {Name: "prefers-reduced-motion", Value: "reduce"},
-			}), chromedp.EmulateViewport(look.width, 800),
-				until(`Math.abs(document.querySelector(".picture svg").clientWidth - document.querySelector(".picture").clientWidth) < 12`), chromedp.Evaluate(flaws, &found))
+			do(t, tab, emulateScheme(look.scheme), chromedp.EmulateViewport(look.width, 800),
+				until(`Math.abs(document.querySelector(".picture svg").clientWidth - document.querySelector(".picture").clientWidth) < 12`), evaluate(&found, flaws))
 			if len(found) > 0 {
 				t.Errorf("%s, %v: %s", name, look, strings.Join(found, "; "))
 			}
 			if *screenshots != "" {
 				var png []byte
-				do(t, tab, chromedp.FullScreenshot(&png, 100))
+				do(t, tab, into(&png, chromedp.FullScreenshot(100)))
 				if err := os.WriteFile(filepath.Join(*screenshots, fmt.Sprintf("%s-%s-%d.png", name, look.scheme, look.width)), png, 0o600); err != nil {
 					t.Fatal(err)
 				}

@@ -20,12 +20,10 @@ from functools import partial
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import TypeVar
 from urllib.request import ProxyHandler, Request, build_opener
 
 import cluster
 
-T = TypeVar("T")
 Check = Callable[[], None]
 Arrival = tuple[Message, bytes]  # the header and body that reach the sink
 
@@ -82,7 +80,7 @@ class SourceAndSink(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def until(what: str, get: Callable[[], T | None]) -> T:
+def until[T](what: str, get: Callable[[], T | None]) -> T:
     for _ in range(1800):
         with suppress(OSError):
             if found := get():

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v5.0.0
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6.0.0
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - run: hack/publish "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

@@ -78,7 +78,7 @@ func TestABuildThatFailsSaysWhy(t *testing.T) {
 	}
 	root := t.TempDir()
 	for name, text := range map[string]string{
-		"go.mod":  "module example.com/broken\n\ngo 1.26\n",
+		"go.mod":  "module example.com/broken\n\ngo 1.27\n",
 		"main.go": "package main\n\nfunc main() { missing() }\n",
 	} {
 		if err := os.WriteFile(filepath.Join(root, name), []byte(text), 0o600); err != nil {

@@ -1,6 +1,6 @@
 module github.com/sidestep-dev/sidestep/hack/nats210
 
-go 1.26
+go 1.27.0
 
 require github.com/nats-io/nats-server/v2 v2.10.27
 

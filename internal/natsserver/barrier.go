@@ -62,7 +62,7 @@ type Barriers struct {
 
 // barrierVersions lists the server versions on which a three-member store has passed the tests with SIDESTEP_LONG=1. Even a patch
 // release could reword the monitorStarts message, and the store would then silently lose records.
-var barrierVersions = []string{"2.15.2"}
+var barrierVersions = []string{"2.15.4"}
 
 // CheckBarriers returns an error if Barriers has not been tested with the given server version.
 func CheckBarriers(version string) error {

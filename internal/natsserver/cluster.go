@@ -1,10 +1,7 @@
 package natsserver
 
 import (
-	"errors"
-	"maps"
 	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,46 +10,6 @@ import (
 )
 
 // This file reads a server's private cluster state. Wrap calls to its unexported functions in reach(), which recovers their panics.
-
-// pauseTimeout is how long Shutdown waits for the consumers to apply their Raft entries.
-const pauseTimeout = 10 * time.Second
-
-// Shutdown stops a member of a cluster without damage to its consumers. The server's own Shutdown closes consumers that are still
-// applying Raft entries. A closed consumer drops the rest of each batch after the first ack, and then saves a state that lacks the
-// dropped deliveries. Those messages count as acked from then on. So Shutdown first waits until no consumer applies entries.
-//
-// After an error the server is still running, and the process must exit without stopping it. That is as safe as a kill.
-func Shutdown(s *server.Server) error {
-	for began := time.Now(); time.Since(began) < pauseTimeout; time.Sleep(10 * time.Millisecond) {
-		var idle bool
-		if err := reach(func() { idle = pauseConsumers(s) }); err != nil {
-			return err
-		}
-		if idle {
-			s.Shutdown()
-			s.WaitForShutdown()
-			return nil
-		}
-	}
-	return errors.New("a consumer is still applying its Raft log")
-}
-
-// pauseConsumers stops the server's consumers from applying new Raft entries. It reports whether they have applied all earlier entries.
-func pauseConsumers(s *server.Server) (idle bool) {
-	v := reflect.ValueOf(s).Elem()
-	mu, all := pointer[sync.RWMutex](v, "rnMu"), pointer[map[string]server.RaftNode](v, "raftNodes")
-	mu.RLock()
-	nodes := maps.Clone(*all)
-	mu.RUnlock()
-	idle = true
-	for group, node := range nodes {
-		if strings.HasPrefix(group, "C-") && node.State() != server.Closed {
-			_ = node.StepDown() // Step down, because a leader cannot pause. On a follower this fails harmlessly.
-			idle = node.PauseApply() == nil && !applies(node) && idle
-		}
-	}
-	return idle
-}
 
 // raftNode returns the server's node in the named Raft group, or nil.
 func raftNode(s *server.Server, group string) server.RaftNode {

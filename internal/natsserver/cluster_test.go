@@ -18,17 +18,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// The test only delays the server's goroutines, as a busy machine would. If the plain shutdown stops forgetting messages, the server
-// has been mended, and Shutdown is no longer needed.
-func TestShutdown_KeepsTheUnackedMessagesOfASlowReplica(t *testing.T) {
+// The store relies on this, and nats-server 2.15.2 fails it: that server closed a consumer that was still applying Raft entries, and
+// saved a state that lacked deliveries. The test only delays the server's goroutines, as a busy machine would.
+func TestAStoppedServerKeepsTheUnackedMessagesOfASlowReplica(t *testing.T) {
 	t.Parallel()
-	for name, tt := range map[string]struct {
-		stop    func(*server.Server) error
-		forgets bool
-	}{
-		"plain":     {func(s *server.Server) error { s.Shutdown(); return nil }, true},
-		"lame duck": {func(s *server.Server) error { s.LameDuckShutdown(); return nil }, true},
-		"ours":      {Shutdown, false},
+	for name, stop := range map[string]func(*server.Server){
+		"plain":     (*server.Server).Shutdown,
+		"lame duck": (*server.Server).LameDuckShutdown,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -55,11 +51,7 @@ func TestShutdown_KeepsTheUnackedMessagesOfASlowReplica(t *testing.T) {
 				must(t, fetch().Ack())
 				fetch() // Sooner or later this delivery shares a Raft batch with the ack.
 			}
-			patience := time.Second
-			if tt.forgets {
-				patience = testTimeout
-			}
-			slow.applyDuring(t, patience, func() error { return tt.stop(servers[n]) })
+			slow.applyDuring(t, func() { stop(servers[n]) })
 			servers[n].WaitForShutdown()
 
 			restarted := start(n)
@@ -72,8 +64,8 @@ func TestShutdown_KeepsTheUnackedMessagesOfASlowReplica(t *testing.T) {
 				readLocked(replica, func(c reflect.Value) { state, _ = (*pointer[server.ConsumerStore](c, "store")).State() })
 				return state != nil && state.Delivered.Stream == uint64(2*unacked) && len(state.Pending) <= unacked
 			})
-			if forgets := len(state.Pending) < unacked; forgets != tt.forgets {
-				t.Errorf("the replica knows %d of %d unacked messages; want it to forget some: %t", len(state.Pending), unacked, tt.forgets)
+			if len(state.Pending) < unacked {
+				t.Errorf("the replica knows only %d of %d unacked messages", len(state.Pending), unacked)
 			}
 		})
 	}
@@ -186,9 +178,8 @@ func (r slowReplica) hasDeliveryAtRisk() bool {
 	return false
 }
 
-// applyDuring calls stop, and lets the replica apply its entries after the consumer is closed but before its state is saved. If stop
-// waits for the replica instead of closing the consumer, the replica goes on once patience has run out.
-func (r slowReplica) applyDuring(t *testing.T, patience time.Duration, stop func() error) {
+// applyDuring calls stop, and lets the replica apply its entries after it is told to quit but before its state is saved.
+func (r slowReplica) applyDuring(t *testing.T, stop func()) {
 	await.For(t, "all entries to be committed", func() bool {
 		last, committed, _ := r.node.Progress()
 		return last == committed
@@ -203,16 +194,17 @@ func (r slowReplica) applyDuring(t *testing.T, patience time.Duration, stop func
 	field(r.queue, "calc").SetZero()
 	field(r.queue, "pos").SetZero()
 	wake(*pointer[chan struct{}](r.queue, "ch"))
-	stopped := make(chan error, 1)
-	go func() { stopped <- stop() }()
+	var stopping sync.WaitGroup
+	stopping.Go(stop)
 	select {
 	case <-closed:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
+		t.Error("the replica was never told to quit")
 	}
 	r.mu.Unlock()
 	func() {
 		defer client.Unlock()
 		await.For(t, "the entries to be applied", func() bool { return !applies(r.node) })
 	}()
-	must(t, <-stopped)
+	stopping.Wait()
 }

@@ -31,7 +31,7 @@ const tendInterval = 250 * time.Millisecond
 
 // powerCutVersions lists the server versions that have passed the store's tests with SIDESTEP_LONG=1. Even a patch release could
 // reorder its writes, and a program that imports Sidestep may build with a different server version.
-var powerCutVersions = []string{"2.15.2"}
+var powerCutVersions = []string{"2.15.4"}
 
 const unshared = "the store syncs each write by itself, which is slower"
 

@@ -298,7 +298,7 @@ func TestAVolumeOfThePodsOwnIsUsed(t *testing.T) {
 	if got := sidecarOf(t, p).Resources.Limits.Memory().String(); named != 1 || got != "160Mi" {
 		t.Errorf("%d volumes of the name, memory limit %s", named, got)
 	}
-	if got := p.Spec.Containers[0].VolumeMounts; len(got) != 2 || got[1] != mount {
+	if got := p.Spec.Containers[0].VolumeMounts; len(got) != 2 || !reflect.DeepEqual(got[1], mount) {
 		t.Errorf("the step's mounts are %+v", got)
 	}
 }

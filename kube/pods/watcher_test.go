@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache/informertest"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -38,8 +39,11 @@ func watch(t *testing.T, first ...client.Object) *watching {
 			return w.fail
 		},
 	}
-	for _, o := range []client.Object{&corev1.Service{}, &discoveryv1.EndpointSlice{}, &corev1.Pod{}} {
-		w.informer(o).Synced = false
+	// The fake cache's own informers are synced from the start. These are synced only after the first objects.
+	w.fake.InformersByGVK = map[schema.GroupVersionKind]toolscache.SharedIndexInformer{
+		corev1.SchemeGroupVersion.WithKind("Service"):            controllertest.NewFakeInformer(),
+		corev1.SchemeGroupVersion.WithKind("Pod"):                controllertest.NewFakeInformer(),
+		discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"): controllertest.NewFakeInformer(),
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -55,10 +59,7 @@ func watch(t *testing.T, first ...client.Object) *watching {
 		w.informer(o).Add(o)
 	}
 	for _, o := range []client.Object{&corev1.Service{}, &discoveryv1.EndpointSlice{}, &corev1.Pod{}} {
-		i := w.informer(o)
-		i.SyncedLock.Lock()
-		i.Synced = true
-		i.SyncedLock.Unlock()
+		w.informer(o).Synced()
 	}
 	w.settle()
 	return w

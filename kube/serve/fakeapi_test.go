@@ -15,7 +15,7 @@ type fakeAPI struct {
 	clienttesting.Fake
 }
 
-func (f *fakeAPI) Discovery() discovery.DiscoveryInterface {
+func (f *fakeAPI) Discovery() discovery.DiscoveryInterfaces {
 	return &fakediscovery.FakeDiscovery{Fake: &f.Fake}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file works around a NATS bug. A node that shuts down cleanly can forget some of a consumer's unacked records (see
-// natsserver.Shutdown). If it later becomes the consumer's leader, it skips them: it reports them as acked, and never redelivers them.
+// This file works around a bug of NATS 2.15.2. A node that shuts down cleanly can forget some of a consumer's unacked records (see
+// docs/design/jetstream.md). If it later becomes the consumer's leader, it skips them: it reports them as acked, and never redelivers them.
 //
 // In a side log, skipped records are easy to find. Subscribers delete each record before they ack it (deletions.go), so any stored record
 // is unacked. A subscriber reads the skipped records directly from the stream, and treats them as redelivered. We call this adopting.

@@ -42,7 +42,7 @@ func tooOld(version string) error {
 }
 
 // trialVersions lists the servers whose clusters have passed "make test-nats", the newest first.
-var trialVersions = []string{"2.15.2"}
+var trialVersions = []string{"2.15.4", "2.15.2"}
 
 // warnIfUntested warns, once, if the server belongs to a user's cluster and its version is not in trialVersions.
 func (b *Backend) warnIfUntested(cluster, version string) {

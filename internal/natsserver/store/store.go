@@ -113,7 +113,7 @@ func Run(ctx context.Context, c Config) error {
 	started := l.logProgress(progressInterval)
 	s.Start() // blocks until recovery has finished or failed
 	started()
-	defer c.end(s)
+	defer shutDown(s)
 	defer natsserver.ShareSyncs(s, c.Logger)()
 	if len(c.Peers) <= 1 {
 		companion, err := server.NewServer(companionOptions(options))
@@ -122,7 +122,7 @@ func Run(ctx context.Context, c Config) error {
 		}
 		companion.SetLoggerV2(&logger{log: c.Logger}, false, false, false)
 		companion.Start()
-		defer c.end(companion)
+		defer shutDown(companion)
 	}
 	for !s.ReadyForConnections(readyPoll) {
 		if err := l.fatal.Load(); err != nil {
@@ -155,13 +155,9 @@ func Run(ctx context.Context, c Config) error {
 	return nil
 }
 
-func (c *Config) end(s *server.Server) {
-	if len(c.Peers) <= 1 {
-		s.Shutdown()
-		s.WaitForShutdown()
-	} else if err := natsserver.Shutdown(s); err != nil {
-		c.Logger.Warn("ending without a clean stop, which could lose records; the next start may take longer", "reason", err)
-	}
+func shutDown(s *server.Server) {
+	s.Shutdown()
+	s.WaitForShutdown()
 }
 
 func (c *Config) options() (*server.Options, error) {

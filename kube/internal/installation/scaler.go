@@ -269,7 +269,7 @@ func ownsField(m metav1.ManagedFieldsEntry, name string) bool {
 	var fields struct {
 		Spec map[string]json.RawMessage `json:"f:spec"`
 	}
-	return m.FieldsV1 != nil && json.Unmarshal(m.FieldsV1.Raw, &fields) == nil && fields.Spec[name] != nil
+	return m.FieldsV1 != nil && json.Unmarshal(m.FieldsV1.GetRawBytes(), &fields) == nil && fields.Spec[name] != nil
 }
 
 // sample polls the dispatchers for their load since the previous sample.

@@ -195,7 +195,7 @@ func TestANumberThatWasSetByHandStaysForAnHour(t *testing.T) {
 	set := func(manager, fields string, at time.Time) metav1.ManagedFieldsEntry {
 		return metav1.ManagedFieldsEntry{
 			Manager: manager, Operation: metav1.ManagedFieldsOperationUpdate, FieldsType: "FieldsV1",
-			Time: &metav1.Time{Time: at}, FieldsV1: &metav1.FieldsV1{Raw: []byte(fields)},
+			Time: &metav1.Time{Time: at}, FieldsV1: metav1.NewFieldsV1(fields),
 		}
 	}
 	untimed := set("kubectl", `{"f:spec":{"f:replicas":{}}}`, s.clock)

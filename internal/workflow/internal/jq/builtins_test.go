@@ -68,3 +68,22 @@ func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 		}
 	}
 }
+
+// Like the test above, this one hangs if the work is not counted.
+func TestNoFormatInAStringWalksDataUncharged(t *testing.T) {
+	t.Parallel()
+	var doubled any = 1
+	for range 60 {
+		doubled = []any{doubled, doubled}
+	}
+	for _, format := range []string{"", "@text", "@json", "@html", "@uri", "@urid", "@csv", "@tsv", "@sh", "@base64", "@base64d"} {
+		for _, text := range []string{`F "a\(.)"`, `{(F "\(1)\(.)"): 1}`, `def tostring: 1; def tojson: 1; F "\(.)"`} {
+			text = strings.Replace(text, "F", format, 1)
+			m := Meter{Meter: meter.New(time.Now, loneRun{})}
+			m.Begin("an expression", meter.ExpressionSteps)
+			if _, err := mustCompile(t, text).Evaluate(&m, doubled, nil, false); err == nil || m.Exceeded == nil {
+				t.Errorf("%s: got the error %v, want a limit", text, err)
+			}
+		}
+	}
+}

@@ -229,30 +229,43 @@ func (g *guard) use(name string, arity int) {
 	}
 }
 
-// interpolation rewrites a jq string such as "a\(.b)", so that each string it produces counts against the limits.
+// interpolation rewrites a jq string such as "a\(.b)", so that its parts and each string it produces count against the limits.
 func (g *guard) interpolation(s *gojq.String) {
-	g.format(s.Format)
+	format := g.format(s.Format)
+	for i, part := range s.Queries {
+		if part.Term.Str == nil {
+			s.Queries[i] = formatted(pipe(part, call(format)))
+		}
+	}
 	inner := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeString, Str: new(*s)}}
-	charged := parenthesized(g.charged(inner, "shallow"))
-	charged.Term.Str = new(gojq.String) // marks the term as a string, so gojq skips tostring, which the user may have redefined
-	*s = gojq.String{Queries: []*gojq.Query{charged}}
+	*s = gojq.String{Queries: []*gojq.Query{formatted(g.charged(inner, "shallow"))}}
 }
 
-// format makes a jq format such as @json count against the limits. gojq implements @json by calling tojson, so we treat it as a call of
-// that function. An empty name means plain string interpolation.
-func (g *guard) format(name string) {
+// formatted marks a part of an interpolation as a string, so that gojq does not apply its own format, which is not metered.
+func formatted(q *gojq.Query) *gojq.Query {
+	q = parenthesized(q)
+	q.Term.Str = new(gojq.String)
+	return q
+}
+
+// format returns the name of the metered function that replaces a jq format such as @json. An empty name means plain string
+// interpolation. Shadowing tojson would not do, as gojq's formats always call the builtin.
+func (g *guard) format(name string) string {
+	var function string
 	switch name {
 	case "", "@text":
-		g.use("tostring", 0)
+		function = "tostring"
 	case "@json":
-		g.use("tojson", 0)
+		function = "tojson"
 	default:
-		if _, known := builtins["_to"+name[1:]+"/0"]; !known {
+		function = "_to" + name[1:]
+		if _, known := builtins[signature(function, 0)]; !known {
 			g.err = fmt.Errorf("jq has no format %s here", name)
-			return
+			return function
 		}
-		g.use("_to"+name[1:], 0)
 	}
+	g.use(function, 0)
+	return "_charged_" + function
 }
 
 func (g *guard) term(t *gojq.Term) {
@@ -260,7 +273,7 @@ func (g *guard) term(t *gojq.Term) {
 	case gojq.TermTypeRecurse:
 		g.use("recurse", 0)
 	case gojq.TermTypeFormat:
-		g.format(t.Format)
+		*t = gojq.Term{Type: gojq.TermTypeFunc, Func: &gojq.Func{Name: g.format(t.Format)}, SuffixList: t.SuffixList}
 	case gojq.TermTypeArray:
 		if !isConstant(t.Array.Query, true) {
 			t.Array.Query = pipe(t.Array.Query, g.charge("item"))

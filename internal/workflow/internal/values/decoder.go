@@ -3,10 +3,9 @@ package values
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"sync"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // decoder parses JSON in one pass, without copying. encoding/json copies and scans the input twice, which took 10% of a run's time.

@@ -36,10 +36,7 @@ func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 func frameAt(t *task, f *frame, path string) *frame {
 	found := f
 	for i, child := range f.Children {
-		tasks := tasksWithin(t, f)
-		if fork, is := t.body.(forkTask); is {
-			tasks = fork.branches[i]
-		}
+		tasks := tasksOfChild(t, f, i)
 		if child.At >= len(tasks) || tasks[child.At].path == "" || !strings.HasPrefix(path+"/", tasks[child.At].path+"/") {
 			continue
 		}
@@ -51,4 +48,12 @@ func frameAt(t *task, f *frame, path string) *frame {
 		}
 	}
 	return found
+}
+
+// tasksOfChild returns the task list that f.Children[i] runs through, where f is the frame of task t.
+func tasksOfChild(t *task, f *frame, i int) list {
+	if fork, is := t.body.(forkTask); is {
+		return fork.branches[i]
+	}
+	return tasksWithin(t, f)
 }

@@ -81,7 +81,7 @@ func TestDearDataFaultsItsRun(t *testing.T) {
 		"1e999999":               "the input is nested more than 128 deep, or has a number of more than 128 digits",
 		strings.Repeat(" ", 5e6): "the input is larger than 4 MiB; to pass it on unread, give the document metadata: {sidestep.dev/keep: reference}",
 	} {
-		if step, _ := new(world).start(p, input); step.Fault == nil || step.Fault.Detail != want {
+		if step, _ := new(world).start(p, input); step.Fault == nil || !strings.HasPrefix(step.Fault.Detail, want) {
 			t.Errorf("%.20q: got %.200s, want %s", input, describe(step), want)
 		}
 	}
@@ -100,7 +100,7 @@ func TestARunThatIsTidiedStillStopsNearItsSizeLimit(t *testing.T) {
 	} {
 		p := mustParse(t, header+"do: [a: {metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(475)]'}, do: [b: {set: '"+expression+"'}]}]")
 		step, r := new(world).start(p, input)
-		if want := "the data of the run is larger than 4 MiB"; step.Fault == nil || step.Fault.Detail != want {
+		if want := "the data of the run is larger than 4 MiB"; step.Fault == nil || !strings.HasPrefix(step.Fault.Detail, want) {
 			t.Errorf("%s: got %.200s, want %s", expression, describe(step), want)
 		}
 		if saved := len(r.Save()); saved > MaxSaved/2 {

@@ -199,10 +199,14 @@ func (r *Run) keep(data any, what string) (*value, error) {
 
 // checkWhole returns an error if v would exceed maxBytes when serialized.
 func (v *value) checkWhole(maxBytes int, what string) error {
-	if v.size > maxBytes {
-		return LimitError("%s is larger than %d MiB when its repeated parts are written out", what, maxBytes>>20)
+	if v.size <= maxBytes {
+		return nil
 	}
-	return nil
+	var c values.Census
+	if c.Add(v.data); c.Size() > maxBytes {
+		return LimitError("%s is larger than %d MiB", what, maxBytes>>20)
+	}
+	return LimitError("%s is larger than %d MiB when its repeated parts are written out", what, maxBytes>>20)
 }
 
 // count adds v's size in bytes to the run's running totals. Each value is counted only once.
@@ -234,7 +238,7 @@ func (r *Run) checkSize() error {
 	if steps := r.takeCensus(false); l.counted.Size() <= MaxData {
 		return r.meter.Spend(steps, 0)
 	}
-	return TooLarge("the data of the run")
+	return r.tooLarge()
 }
 
 // takeCensus discards the cached sizes, and measures all the run's values and any extra ones given. If copies is set, it also replaces
@@ -253,6 +257,7 @@ func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
 			c.Bytes += v.size - (c.Size() - before)
 		}
+		v.censusSize = c.Size() - before
 	}, others...)
 	r.ledger.counted = c.Extent
 	return c.Nodes + w.visits/2

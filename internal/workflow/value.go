@@ -10,8 +10,9 @@ type value struct {
 	counted bool // already included in the run's total size
 	decoded bool // data is as it was read, and so retains no memory but its own
 
-	number int // index in saved.Values
-	visit  int // number of the last eachValue call that visited this value
+	number     int // index in saved.Values
+	visit      int // number of the last eachValue call that visited this value
+	censusSize int // bytes that it added to the last census; a shared part counts for the first value that has it
 }
 
 // newValue wraps data in a value, or returns an error if data exceeds a limit. The argument "what" names the data in that error.

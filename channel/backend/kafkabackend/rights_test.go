@@ -119,8 +119,8 @@ func forbid(t *testing.T, address string, right right) {
 }
 
 // useAll exercises every operation that an installation needs, and returns any error.
-func useAll(ctx context.Context, c Config) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+func useAll(ctx context.Context, c Config, timeout time.Duration) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	said := &warnings{}
 	c.Logger = said.logger()
@@ -204,9 +204,11 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 		Brokers: []string{broker.SecureAddress}, TLS: true, CAFile: ca, Mechanism: "SCRAM-SHA-512", UserFile: file(t, "sidestep"),
 		PasswordFile: file(t, "geheim"), RequestTimeout: 10 * time.Second, AckWait: 2 * testAckWait, Refresh: time.Hour,
 	}
+	// A broker that has just started is slow on a busy machine. Without some rights only the timeout ends the attempt, so that one is short.
+	const toSucceed, toFail = 3 * time.Minute, 20 * time.Second
 	rights := documented(t)
 	allow(t, broker.Address, rights...)
-	if err := useAll(t.Context(), c); err != nil {
+	if err := useAll(t.Context(), c, toSucceed); err != nil {
 		t.Fatalf("with all documented rights: %v", err)
 	}
 	commitAs(t, broker.Address, "of-another-program", "sidestep.fleet", 0)
@@ -221,7 +223,7 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 	memberOf(t, broker.Address, "of-one-with-the-newer-protocol", "orders", true)
 	for _, missing := range rights {
 		forbid(t, broker.Address, missing)
-		err := useAll(t.Context(), c)
+		err := useAll(t.Context(), c, toFail)
 		if err == nil {
 			t.Errorf("all works without %+v", missing)
 		} else if !strings.Contains(err.Error(), "uthoriz") && !strings.Contains(err.Error(), "allow ") && !strings.Contains(err.Error(), "not settled") {
@@ -229,7 +231,7 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 		}
 		allow(t, broker.Address, missing)
 	}
-	if err := useAll(t.Context(), c); err != nil {
+	if err := useAll(t.Context(), c, toSucceed); err != nil {
 		t.Errorf("with all of them again: %v", err)
 	}
 }

@@ -57,8 +57,12 @@ func mistakeIn(batch []byte) string {
 	d := json.NewDecoder(bytes.NewReader(batch))
 	var skipped json.RawMessage
 	if first, _ := d.Token(); first == json.Delim('[') {
-		for n := 1; d.More(); n++ {
-			if err := d.Decode(&skipped); err != nil {
+		for n, rest := 1, []byte(nil); d.More(); n, rest = n+1, batch[d.InputOffset():] {
+			switch err := d.Decode(&skipped); {
+			case err == nil:
+			case n > 1 && !bytes.HasPrefix(bytes.TrimSpace(rest), []byte(",")):
+				return fmt.Sprintf("after event %d: %v", n-1, err)
+			default:
 				return fmt.Sprintf("event %d: %v", n, err)
 			}
 		}

@@ -104,6 +104,10 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	w.until("is at charge since", "why order-1")
 	w.types("why order-1")
 	w.types("events order-1")
+	// On a busy machine a call that is under way has first waited a millisecond or more, and the sum then shows that wait.
+	transcript := strings.ReplaceAll(w.transcript.String(), " + waits TIME", "")
+	w.transcript.Reset()
+	w.transcript.WriteString(transcript)
 	w.types("flows order")
 	w.types("pause order charge")
 	w.types("resume order charge")
@@ -132,10 +136,5 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	w.until("is completed", "why paid-1")
 	w.types("why paid-1")
 	w.types("why nobody")
-
-	// On a busy machine a call that is under way has first waited a millisecond or more, and the sum then shows that wait.
-	transcript := strings.ReplaceAll(w.transcript.String(), " + waits TIME", "")
-	w.transcript.Reset()
-	w.transcript.WriteString(transcript)
 	w.compare("where.txt")
 }

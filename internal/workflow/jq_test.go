@@ -76,12 +76,15 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 func TestDearDataFaultsItsRun(t *testing.T) {
 	t.Parallel()
 	p := mustParse(t, header+"do: [a: {metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(8)]'}, do: [b: {set: '\"x\" * 1e6'}, c: {wait: PT1S}]}]")
+	const tooLarge = "the data of the run is larger than 4 MiB; the largest parts: the input of a/c (4.8 MiB in 5 rounds). " +
+		`Shrink such data with "output" on the task that makes it, or give the call that fetches it metadata: {sidestep.dev/keep: reference}, ` +
+		"or run fewer rounds at once"
 	for input, want := range map[string]string{
-		"1":                      "the data of the run is larger than 4 MiB",
+		"1":                      tooLarge,
 		"1e999999":               "the input is nested more than 128 deep, or has a number of more than 128 digits",
 		strings.Repeat(" ", 5e6): "the input is larger than 4 MiB; to pass it on unread, give the document metadata: {sidestep.dev/keep: reference}",
 	} {
-		if step, _ := new(world).start(p, input); step.Fault == nil || !strings.HasPrefix(step.Fault.Detail, want) {
+		if step, _ := new(world).start(p, input); step.Fault == nil || step.Fault.Detail != want {
 			t.Errorf("%.20q: got %.200s, want %s", input, describe(step), want)
 		}
 	}

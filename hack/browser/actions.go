@@ -11,7 +11,7 @@ import (
 // action is one step in the browser.
 type action = chromedp.Action[chromedp.Void]
 
-// into stores the result of read, so that it can be one of several steps.
+// into turns read into an action that stores its value in result, because chromedp.Do takes only actions without a value.
 func into[T any](result *T, read chromedp.Action[T]) action {
 	return chromedp.Func(func(ctx context.Context, tab *chromedp.Target) (err error) {
 		*result, err = read(ctx, tab)

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// The store relies on this, and nats-server 2.15.2 fails it: that server closed a consumer that was still applying Raft entries, and
+// The store relies on a safe shutdown. nats-server 2.15.2 fails this test: it closed a consumer that was still applying Raft entries, and
 // saved a state that lacked deliveries. The test only delays the server's goroutines, as a busy machine would.
 func TestAStoppedServerKeepsTheUnackedMessagesOfASlowReplica(t *testing.T) {
 	t.Parallel()

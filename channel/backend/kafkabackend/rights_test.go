@@ -204,7 +204,7 @@ func TestTheDocumentedRightsAreWhatIsNeeded(t *testing.T) {
 		Brokers: []string{broker.SecureAddress}, TLS: true, CAFile: ca, Mechanism: "SCRAM-SHA-512", UserFile: file(t, "sidestep"),
 		PasswordFile: file(t, "geheim"), RequestTimeout: 10 * time.Second, AckWait: 2 * testAckWait, Refresh: time.Hour,
 	}
-	// A broker that has just started is slow on a busy machine. Without some rights only the timeout ends the attempt, so that one is short.
+	// A broker that has just started is slow on a busy machine. Without some rights only the timeout ends the attempt, so toFail is short.
 	const toSucceed, toFail = 3 * time.Minute, 20 * time.Second
 	rights := documented(t)
 	allow(t, broker.Address, rights...)

@@ -69,7 +69,7 @@ func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 	}
 }
 
-// Like the test above, this one hangs if the work is not counted.
+// This test hangs if a format walks the data without counting that work against the limits.
 func TestNoFormatInAStringWalksDataUncharged(t *testing.T) {
 	t.Parallel()
 	var doubled any = 1

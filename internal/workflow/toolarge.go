@@ -8,43 +8,63 @@ import (
 	"strings"
 )
 
-// These two parts of a run stay until it ends, so each has a remedy of its own.
+// The ways to shrink a part of a run.
 const (
-	contextPart = "the context"
-	inputPart   = "the input of the workflow"
+	shrinkOutput   = `Shrink such data with "output" on the task that makes it`
+	shrinkContext  = `Put less into the context with "export"`
+	shrinkRequests = "Put less into requests"
+	shrinkInput    = "Send a smaller input"
+	shrinkRounds   = "Run fewer rounds at once"
 )
 
-// tooLarge returns the error for a run whose census has just exceeded MaxData. It names the largest parts, and says how to shrink the
-// first of them.
+// minPartSize is the size below which a part of a run is not worth naming.
+const minPartSize = MaxData / 16
+
+// tooLarge returns the error for a run whose census has just exceeded MaxData. It names the largest parts, and says how to shrink them.
 func (r *Run) tooLarge() *Error {
-	const (
-		maxParts    = 3
-		minPartSize = MaxData / 16
-	)
+	const maxParts = 3
 	parts := r.parts()
 	names := slices.SortedFunc(maps.Keys(parts), func(a, b string) int { return cmp.Or(parts[b].size-parts[a].size, cmp.Compare(a, b)) })
-	var largest []string
+	var largest, remedies []string
 	for i, name := range names[:min(len(names), maxParts)] {
-		if p := parts[name]; i == 0 || p.size >= minPartSize {
-			largest = append(largest, name+" ("+p.String()+")")
+		p := parts[name]
+		if i > 0 && p.size < minPartSize {
+			break
+		}
+		largest = append(largest, name+" ("+p.String()+")")
+		if p.remedy != "" && !slices.Contains(remedies, p.remedy) {
+			remedies = append(remedies, p.remedy)
+		}
+		if p.rounds > 1 && !slices.Contains(remedies, shrinkRounds) {
+			remedies = append(remedies, shrinkRounds)
 		}
 	}
-	remedy := `Shrink such data with "output" on the task that makes it, or give the call that fetches it metadata: {` + KeepKey + ": reference}"
-	switch {
-	case names[0] == contextPart:
-		remedy = `Put less into the context with "export"`
-	case names[0] == inputPart:
-		remedy = "Send less, or give the document metadata: {" + KeepKey + ": reference}"
-	case parts[names[0]].rounds > 1:
-		remedy += ", or run fewer rounds at once"
+	return LimitError("the data of the run is larger than %d MiB; the largest parts: %s. %s",
+		MaxData>>20, strings.Join(largest, ", "), r.advice(remedies))
+}
+
+// advice joins the remedies for a run's largest parts with those that concern the whole run.
+func (r *Run) advice(remedies []string) string {
+	keeper := "the call that fetches it"
+	// A large input stays until the run ends, even if the census has counted it for the context, which shares it.
+	if input := r.state.Root.Raw; input != nil && input.size >= minPartSize {
+		if slices.Contains(remedies, shrinkOutput) {
+			keeper = "the document or " + keeper
+		} else {
+			keeper = "the document"
+		}
+		remedies = append(remedies, shrinkInput)
 	}
-	return LimitError("the data of the run is larger than %d MiB; the largest parts: %s. %s", MaxData>>20, strings.Join(largest, ", "), remedy)
+	return strings.Join(append(remedies,
+		"To pass data on unread, give "+keeper+" metadata: {"+KeepKey+": reference}",
+		"A redrive keeps the results of finished calls"), ". ")
 }
 
 // dataPart is what one place in a run, such as a task's input, added to the last census.
 type dataPart struct {
 	size   int
-	rounds int // how many rounds of a parallel loop hold data there
+	rounds int    // how many rounds of a parallel loop hold data there
+	remedy string // empty for the workflow's input, whose remedy advice adds
 }
 
 func (p dataPart) String() string {
@@ -58,7 +78,7 @@ func (p dataPart) String() string {
 // parts returns the parts of the run's data by their names.
 func (r *Run) parts() map[string]dataPart {
 	parts, seen := map[string]dataPart{}, map[*value]bool{}
-	add := func(name string, values ...*value) {
+	add := func(name, remedy string, values ...*value) {
 		size := 0
 		for _, v := range values {
 			if v != nil && !seen[v] {
@@ -66,15 +86,15 @@ func (r *Run) parts() map[string]dataPart {
 			}
 		}
 		if size > 0 {
-			parts[name] = dataPart{size: parts[name].size + size, rounds: parts[name].rounds + 1}
+			parts[name] = dataPart{size: parts[name].size + size, rounds: parts[name].rounds + 1, remedy: remedy}
 		}
 	}
 	var visit func(t *task, f *frame, name string)
 	visit = func(t *task, f *frame, name string) {
-		add("the input of "+name, f.Raw, f.Input)
-		add("the list of "+name, f.Items)
-		add("the request of "+name, f.Arguments)
-		add("the answer to "+name, f.Result)
+		add("the input of "+name, shrinkOutput, f.Raw, f.Input)
+		add("the list of "+name, shrinkOutput, f.Items)
+		add("the request of "+name, shrinkRequests, f.Arguments)
+		add("the answer to "+name, shrinkOutput, f.Result)
 		finished := []*value{f.Outputs}
 		for i, child := range f.Children {
 			if tasks := tasksOfChild(t, f, i); child.At < len(tasks) {
@@ -83,9 +103,10 @@ func (r *Run) parts() map[string]dataPart {
 				finished = append(finished, child.Raw)
 			}
 		}
-		add("the results of "+name, finished...)
+		add("the results of "+name, shrinkOutput, finished...)
 	}
-	add(contextPart, r.state.Context)
+	add("the context", shrinkContext, r.state.Context)
+	add("the input of the workflow", "", r.state.Root.Raw, r.state.Root.Input)
 	visit(r.program.root, r.state.Root, "the workflow")
 	return parts
 }

@@ -56,18 +56,26 @@ func SplitBatch(body []byte, n int) (events [][]byte, _ error) {
 func mistakeIn(batch []byte) string {
 	d := json.NewDecoder(bytes.NewReader(batch))
 	var skipped json.RawMessage
+	n := 0 // valid events
 	if first, _ := d.Token(); first == json.Delim('[') {
-		for n, rest := 1, []byte(nil); d.More(); n, rest = n+1, batch[d.InputOffset():] {
-			switch err := d.Decode(&skipped); {
-			case err == nil:
-			case n > 1 && !bytes.HasPrefix(bytes.TrimSpace(rest), []byte(",")):
-				return fmt.Sprintf("after event %d: %v", n-1, err)
-			default:
-				return fmt.Sprintf("event %d: %v", n, err)
+		for ; beginsEvent(batch[d.InputOffset():], n > 0); n++ {
+			if err := d.Decode(&skipped); err != nil {
+				return fmt.Sprintf("event %d: %v", n+1, err)
 			}
 		}
 	}
-	return fmt.Sprint(json.Unmarshal(batch, &skipped))
+	err := json.Unmarshal(batch, &skipped)
+	if n > 0 {
+		return fmt.Sprintf("after event %d: %v", n, err)
+	}
+	return fmt.Sprint(err)
+}
+
+// beginsEvent reports whether the rest of a batch goes on with an event, valid or not.
+func beginsEvent(rest []byte, needsComma bool) bool {
+	rest, hasComma := bytes.CutPrefix(bytes.TrimSpace(rest), []byte(","))
+	rest = bytes.TrimSpace(rest)
+	return hasComma == needsComma && len(rest) > 0 && !bytes.ContainsAny(rest[:1], ",]}")
 }
 
 // scanner walks through JSON that is known to be valid.

@@ -92,6 +92,14 @@ func (x *exchange) isBatch() bool {
 	return strings.HasPrefix(strings.ToLower(x.request.Field("Content-Type")), "application/cloudevents-batch")
 }
 
+// bodyName returns what errors call the request's body.
+func (x *exchange) bodyName() string {
+	if x.isBatch() {
+		return "the batch"
+	}
+	return "the event"
+}
+
 // checkInBatch validates one event of a batch without storing it.
 func (x *exchange) checkInBatch(e *event.Event, allows func(*event.Event) error) error {
 	if allows != nil {
@@ -104,7 +112,7 @@ func (x *exchange) checkInBatch(e *event.Event, allows func(*event.Event) error)
 	}
 	large, err := x.measure(e, false)
 	if large && e.Size() > x.Payloads.Limit() {
-		return tooLarge(e.Size(), x.Payloads.Limit())
+		return tooLarge("the event", e.Size(), x.Payloads.Limit())
 	}
 	return err
 }

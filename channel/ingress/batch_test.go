@@ -73,6 +73,18 @@ func TestBatch_IsCheckedWholeAndStoredEventByEvent(t *testing.T) {
 	}
 }
 
+func TestBatch_ThatIsTooLargeIsNotCalledAnEvent(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t).serve()
+	for _, length := range []int64{limit + 1, -1} {
+		f.post(strings.Repeat(" ", limit+1), func(r *http.Request) {
+			r.Header.Set("Content-Type", "application/cloudevents-batch+json")
+			r.ContentLength = length
+		}).want(t, http.StatusRequestEntityTooLarge, "", "the batch ", "4096")
+	}
+	f.wantStored(0)
+}
+
 func TestBatch_InGzipStaysWithinMaxBacklog(t *testing.T) {
 	t.Parallel()
 	f, c := newFixture(t).serve(), aChannel()

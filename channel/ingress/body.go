@@ -97,7 +97,7 @@ func (x *exchange) read() (whole *body, _ error) {
 	length := x.request.Length()
 	memory, limit := x.limits()
 	if length > limit {
-		return nil, tooLarge(length, limit)
+		return nil, tooLarge(x.bodyName(), length, limit)
 	}
 	b, _ := bodies.Get().(*body)
 	b.x, b.maxInMemory, b.stream = x, memory, limit > int64(memory)
@@ -150,7 +150,7 @@ func (b *body) fill() error {
 			}
 			return refusal{
 				status: http.StatusRequestEntityTooLarge,
-				text:   fmt.Sprintf("the event is larger than %d bytes, the most that is accepted", b.maxInMemory),
+				text:   fmt.Sprintf("%s is larger than %d bytes, the most that is accepted", b.x.bodyName(), b.maxInMemory),
 			}
 		}
 		switch {

@@ -324,7 +324,7 @@ func (x *exchange) measure(e *event.Event, dataUnread bool) (large bool, _ error
 		size -= len(e.Data)
 	}
 	if size > x.MaxEventBytes {
-		return false, tooLarge(int64(size), int64(x.MaxEventBytes))
+		return false, tooLarge("the event", int64(size), int64(x.MaxEventBytes))
 	}
 	return large, nil
 }

@@ -43,10 +43,11 @@ func Redirect(origin, text string) error {
 	return refusal{status: http.StatusTemporaryRedirect, text: text, origin: origin}
 }
 
-func tooLarge(size, limit int64) refusal {
+// tooLarge returns the refusal for an event or a batch that exceeds limit.
+func tooLarge(what string, size, limit int64) refusal {
 	return refusal{
 		status: http.StatusRequestEntityTooLarge,
-		text:   fmt.Sprintf("the event has %d bytes: at most %d are accepted", size, limit),
+		text:   fmt.Sprintf("%s has %d bytes: at most %d are accepted", what, size, limit),
 	}
 }
 

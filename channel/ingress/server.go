@@ -222,7 +222,7 @@ func (h *Handler) expect(ctx *fasthttp.RequestCtx) (status int) {
 	x := exchange{Handler: h, request: (*fastRequest)(ctx)}
 	_, limit := x.limits()
 	if length := x.request.Length(); length > limit {
-		writeText(ctx, tooLarge(length, limit).text+"\n")
+		writeText(ctx, tooLarge(x.bodyName(), length, limit).text+"\n")
 		lingerOn(ctx) // drain input before closing, in case the client did not wait for 100 Continue
 		return http.StatusRequestEntityTooLarge
 	}

@@ -77,7 +77,7 @@ func TestDearDataFaultsItsRun(t *testing.T) {
 	t.Parallel()
 	p := mustParse(t, header+"do: [a: {metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(8)]'}, do: [b: {set: '\"x\" * 1e6'}, c: {wait: PT1S}]}]")
 	const tooLarge = "the data of the run is larger than 4 MiB; the largest parts: the input of a/c (4.8 MiB in 5 rounds). " +
-		`Shrink such data with "output" on the task that makes it. Run fewer rounds at once. ` +
+		`Shrink data with "output" on the task that makes it. Run fewer rounds at once. ` +
 		"To pass data on unread, give the call that fetches it metadata: {sidestep.dev/keep: reference}" + redriveWarning
 	for input, want := range map[string]string{
 		"1":                      tooLarge,

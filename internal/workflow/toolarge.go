@@ -6,11 +6,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/workflow/internal/faults"
 )
 
 // The ways to shrink a part of a run.
 const (
-	shrinkOutput   = `Shrink such data with "output" on the task that makes it`
+	shrinkOutput   = `Shrink data with "output" on the task that makes it`
 	shrinkContext  = `Put less into the context with "export"`
 	shrinkRequests = "Put less into requests"
 	shrinkInput    = "Send a smaller input"
@@ -26,6 +28,7 @@ func (r *Run) tooLarge() *Error {
 	parts := r.parts()
 	names := slices.SortedFunc(maps.Keys(parts), func(a, b string) int { return cmp.Or(parts[b].size-parts[a].size, cmp.Compare(a, b)) })
 	var largest, remedies []string
+	var detail string
 	for i, name := range names[:min(len(names), maxParts)] {
 		p := parts[name]
 		if i > 0 && p.size < minPartSize {
@@ -38,14 +41,19 @@ func (r *Run) tooLarge() *Error {
 		if p.rounds > 1 && !slices.Contains(remedies, shrinkRounds) {
 			remedies = append(remedies, shrinkRounds)
 		}
+		longer := fmt.Sprintf("the data of the run is larger than %d MiB; the largest parts: %s. %s",
+			MaxData>>20, strings.Join(largest, ", "), r.advice(remedies))
+		if i > 0 && len(longer) > faults.MaxDetail { // one more part would cut off the advice
+			break
+		}
+		detail = longer
 	}
-	return LimitError("the data of the run is larger than %d MiB; the largest parts: %s. %s",
-		MaxData>>20, strings.Join(largest, ", "), r.advice(remedies))
+	return LimitError("%s", detail)
 }
 
 // advice joins the remedies for a run's largest parts with those that concern the whole run.
 func (r *Run) advice(remedies []string) string {
-	keeper := "the call that fetches it"
+	all, keeper := slices.Clone(remedies), "the call that fetches it"
 	// A large input stays until the run ends, even if the census has counted it for the context, which shares it.
 	if input := r.state.Root.Raw; input != nil && input.size >= minPartSize {
 		if slices.Contains(remedies, shrinkOutput) {
@@ -53,11 +61,11 @@ func (r *Run) advice(remedies []string) string {
 		} else {
 			keeper = "the document"
 		}
-		remedies = append(remedies, shrinkInput)
+		all = append(all, shrinkInput)
 	}
-	return strings.Join(append(remedies,
+	return strings.Join(append(all,
 		"To pass data on unread, give "+keeper+" metadata: {"+KeepKey+": reference}",
-		"A redrive keeps the results of finished calls"), ". ")
+		"Edits to finished calls help only new runs"), ". ")
 }
 
 // dataPart is what one place in a run, such as a task's input, added to the last census.

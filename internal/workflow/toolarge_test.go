@@ -5,13 +5,13 @@ import (
 	"testing"
 )
 
-const redriveWarning = ". A redrive keeps the results of finished calls"
+const redriveWarning = ". Edits to finished calls help only new runs"
 
 func TestARunThatIsTooLargeSaysWhichPartsAre(t *testing.T) {
 	t.Parallel()
 	const (
 		run    = "the data of the run is larger than 4 MiB; the largest parts: "
-		output = `. Shrink such data with "output" on the task that makes it`
+		output = `. Shrink data with "output" on the task that makes it`
 		export = `. Put less into the context with "export"`
 		ending = ". To pass data on unread, give the call that fetches it metadata: {sidestep.dev/keep: reference}" + redriveWarning
 		use    = `use: {functions: {f: {do: [first: {set: '"x" * 3e6'}, second: {do: [third: {set: '"y" * 2e6'}, fourth: {wait: PT1S}]}]}}}` + "\n"
@@ -79,5 +79,15 @@ func TestARunWhoseInputIsLargeSaysToKeepItByReference(t *testing.T) {
 		if step.Fault == nil || !strings.HasSuffix(step.Fault.Detail, c.want) {
 			t.Errorf("%s:\n got %.600s\nwant it to end with %s", name, describe(step), c.want)
 		}
+	}
+}
+
+func TestLongNamesOfTasksDoNotCutOffTheAdvice(t *testing.T) {
+	t.Parallel()
+	long := strings.Repeat("synchronise", 8)
+	branches := each(3, long+`#: {do: [a: {set: '"#" * 1.5e6'}, b: {wait: PT1S}]}`)
+	step, _ := new(world).start(mustParse(t, header+"do: [all: {fork: {branches: ["+branches+"]}}]"), "1")
+	if step.Fault == nil || !strings.Contains(step.Fault.Detail, long) || !strings.HasSuffix(step.Fault.Detail, redriveWarning) {
+		t.Errorf("got %.600s, want a task's name and the whole advice", describe(step))
 	}
 }

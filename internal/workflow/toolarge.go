@@ -51,7 +51,7 @@ func (r *Run) tooLarge() *Error {
 	return LimitError("%s", detail)
 }
 
-// advice joins the remedies for a run's largest parts with those that concern the whole run.
+// advice joins the remedies for a run's largest parts with the remedies for the whole run: a smaller input, and references.
 func (r *Run) advice(remedies []string) string {
 	all, keeper := slices.Clone(remedies), "the call that fetches it"
 	// A large input stays until the run ends, even if the census has counted it for the context, which shares it.
@@ -72,7 +72,7 @@ func (r *Run) advice(remedies []string) string {
 type dataPart struct {
 	size   int
 	rounds int    // how many rounds of a parallel loop hold data there
-	remedy string // empty for the workflow's input, whose remedy advice adds
+	remedy string // empty for the workflow's input, because Run.advice adds that remedy
 }
 
 func (p dataPart) String() string {

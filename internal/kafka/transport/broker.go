@@ -82,7 +82,7 @@ func (b *Broker) link(ctx context.Context) (l *link, fresh bool, err error) {
 	for {
 		select {
 		case l := <-b.idle:
-			if !l.stale() {
+			if b.mayReuse(l) {
 				return l, false, nil
 			}
 			l.close()

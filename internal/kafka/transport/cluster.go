@@ -373,7 +373,9 @@ func (c *Cluster) Retry(ctx context.Context, topic string, do func() error) erro
 
 // brokerLost drops the cached metadata of the topics that an unresponsive broker leads, because they may have new leaders.
 func (c *Cluster) brokerLost(b *Broker) {
-	b.silent.CompareAndSwap(nil, new(time.Now()))
+	now := new(time.Now())
+	b.silent.CompareAndSwap(nil, now)
+	b.failed.Store(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for topic, leaders := range c.leaders {

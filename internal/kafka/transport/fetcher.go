@@ -250,7 +250,7 @@ func (l *lane) poll(life context.Context, requests []fetchTarget) error {
 	wait := pollWaits[l.level]
 	ctx, cancel := context.WithTimeout(life, wait+l.f.b.c.timeout)
 	defer cancel()
-	if l.link != nil && l.link.ended() {
+	if l.link != nil && !l.f.b.mayReuse(l.link) {
 		l.disconnect()
 	}
 	if l.link == nil {

@@ -25,6 +25,7 @@ var errLeft = errors.New("the broker has left the cluster")
 type presence struct {
 	left    atomic.Pointer[time.Time] // when the cluster stopped listing the broker; nil while it is listed
 	silent  atomic.Pointer[time.Time] // when the first unanswered request began; nil while the broker answers
+	failed  atomic.Pointer[time.Time] // when a request last failed; nil if none has
 	probing atomic.Bool
 }
 
@@ -34,6 +35,13 @@ func (p *presence) isSilent() bool { return p.silent.Load() != nil }
 func (p *presence) mayReturn() bool {
 	left := p.left.Load()
 	return left != nil && time.Since(*left) < returnTime
+}
+
+// mayReuse reports whether an idle connection is fit for another request. It is not if a request has failed since its last use: the
+// broker's machine may have been replaced, and each old connection would then cost another timeout.
+func (p *presence) mayReuse(l *link) bool {
+	failed := p.failed.Load()
+	return !l.stale() && (failed == nil || l.used.After(*failed))
 }
 
 // Watch asks the brokers in turn for the list of brokers, until the backend is closed. Silent brokers are asked in every round.
@@ -57,7 +65,7 @@ func (b *Broker) probe() {
 		if since := b.silent.Load(); since == nil || since.After(began) {
 			b.silent.CompareAndSwap(since, &began)
 		}
-		b.closeIdle() // if the machine was replaced, each old connection would cost another timeout
+		b.failed.Store(new(time.Now()))
 	} else if m, _ := answer.(*metadata.Response); !b.hasLeft() {
 		b.c.learn(m, make(map[string]error))
 	}

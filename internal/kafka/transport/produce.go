@@ -329,7 +329,7 @@ func (p *producer) link(ctx context.Context) (*link, error) {
 		l := p.links[n-1]
 		p.links = p.links[:n-1]
 		p.mu.Unlock()
-		if !l.stale() {
+		if p.b.mayReuse(l) {
 			return l, nil
 		}
 		l.close()

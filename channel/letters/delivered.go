@@ -124,7 +124,7 @@ func (st *Store) isEdited(ctx context.Context, v *flow.View, f *deliveredFlow) (
 		return false, nil
 	}
 	if st.Codec.Claims != nil {
-		if err := lineage.Recall(ctx, st.Codec.Claims.Room(), v, s); err != nil {
+		if err := lineage.Recall(ctx, st.Codec.Claims.Room(), v, s, time.Time{}); err != nil {
 			return false, err
 		}
 	}

@@ -79,7 +79,11 @@ func (t *task) recallVersions(s *flow.Step, way flow.Way) bool {
 	if eng.Claims == nil || cmp.Or(way.Began, now) == now && cmp.Or(t.at.Steps, now) == now {
 		return true
 	}
-	return lineage.Recall(t.r.work, eng.Claims.Room(), t.view, s, way.Began, cmp.Or(way.Follows, way.Began)) == nil
+	changed := t.r.created // a process that starts may have missed edits
+	if edited := eng.Edits(s.UID).Last; edited.After(changed) {
+		changed = edited
+	}
+	return lineage.Recall(t.r.work, eng.Claims.Room(), t.view, s, changed.Add(editLag), way.Began, cmp.Or(way.Follows, way.Began)) == nil
 }
 
 // noteVersions saves the versions of flows that differ between the two tables, for other processes to read. eng.mu must be held.

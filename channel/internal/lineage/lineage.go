@@ -27,7 +27,7 @@ const (
 	// noteTTL is how long a flow's versions stay in the store after the flow last changed. It matches the longest that an event
 	// may wait.
 	noteTTL = 366 * 24 * time.Hour
-	// rereadInterval is how soon to reload a flow's version history, when an event names a version that the history lacks.
+	// rereadInterval is how soon to reload a flow's version history that may lack a version.
 	rereadInterval = time.Second
 	// storeTimeout limits each call of the store.
 	storeTimeout = 8 * time.Second
@@ -64,10 +64,14 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 }
 
 // Recall loads the earlier versions of step s's flow from the store into v. The trailing arguments are the versions that the caller needs.
-// Recall reads the store once per View, and again only if a needed version is missing. On error, v is unchanged.
-func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
+// On error, v is unchanged.
+//
+// Recall reads the store once per View, and again if a needed version is missing, or if it last read before the time settled. Until then
+// a slower process may still note a version that this one has missed.
+func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, settled time.Time, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
-	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {
+	last := v.Recalled(s)
+	if complete := !unknown && !last.Before(settled); !last.IsZero() && (complete || time.Since(last) < rereadInterval) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)

@@ -81,7 +81,7 @@ func TestAProcessLearnsTheVersionsThatOthersHaveSeen(t *testing.T) {
 				}
 			}
 			v, s := having(t, tt.seen)
-			if err := Recall(t.Context(), notes, v, s, stepsOf("ab")); err != nil {
+			if err := Recall(t.Context(), notes, v, s, time.Time{}, stepsOf("ab")); err != nil {
 				t.Fatal(err)
 			}
 			var got, want []flow.Steps
@@ -98,15 +98,47 @@ func TestAProcessLearnsTheVersionsThatOthersHaveSeen(t *testing.T) {
 	}
 }
 
+// Without the version "ac", x would count as b's replacement, and get b's idempotency keys in this process only.
+func TestAMissedVersionIsLearnedFromALateNote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		notes, settled := new(fakeNotes), time.Now().Add(10*time.Second)
+		v, s := having(t, "abc axc")
+		recall := func() {
+			for range 10 {
+				if err := Recall(t.Context(), notes, v, s, settled, stepsOf("abc")); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		recall()
+		time.Sleep(5 * time.Second)
+		slow, first := having(t, "abc ac axc")
+		if err := Write(t.Context(), notes, slow, first); err != nil {
+			t.Fatal(err)
+		}
+		for range 5 {
+			time.Sleep(time.Minute)
+			recall()
+		}
+		way := flow.Way{Began: stepsOf("abc")}
+		if got, want := v.Step("1").IdentityFor(way), slow.Step("1").IdentityFor(way); got != want {
+			t.Errorf("x has the identity %s here, and %s in the process that saw all versions", got, want)
+		}
+		if notes.reads != 3 {
+			t.Errorf("the note was read %d times, want once by the writer, and once before and after the edit has settled", notes.reads)
+		}
+	})
+}
+
 func TestOnlyAnUnknownVersionNeedsTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		notes := &fakeNotes{away: claimcheck.ErrUnavailable}
 		v, s := having(t, "ab ay")
-		if err := Recall(t.Context(), notes, v, s, stepsOf("zz")); !errors.Is(err, claimcheck.ErrUnavailable) {
+		if err := Recall(t.Context(), notes, v, s, time.Time{}, stepsOf("zz")); !errors.Is(err, claimcheck.ErrUnavailable) {
 			t.Errorf("an unknown version: %v", err)
 		}
 		for range 10 {
-			if err := Recall(t.Context(), notes, v, s, stepsOf("ab")); err != nil {
+			if err := Recall(t.Context(), notes, v, s, time.Time{}, stepsOf("ab")); err != nil {
 				t.Errorf("a known version: %v", err)
 			}
 			time.Sleep(time.Minute)

@@ -41,16 +41,16 @@ func tooOld(version string) error {
 	return fmt.Errorf("the NATS server has version %s: %w", version, errNoTTL)
 }
 
-// trialVersions lists the servers whose clusters have passed "make test-nats", the newest first.
-var trialVersions = []string{"2.15.4", "2.15.2"}
+// testedVersion is the server whose clusters pass "make test-nats" and skip no events (see skipped.go).
+const testedVersion = "2.15.4"
 
-// warnIfUntested warns, once, if the server belongs to a user's cluster and its version is not in trialVersions.
+// warnIfUntested warns, once, if the server belongs to a user's cluster and its version is not testedVersion.
 func (b *Backend) warnIfUntested(cluster, version string) {
-	if cluster == "" || version == "" || b.config.OwnStore || slices.Contains(trialVersions, version) || b.warnedOfVersion.Swap(true) {
+	if cluster == "" || version == "" || b.config.OwnStore || version == testedVersion || b.warnedOfVersion.Swap(true) {
 		return
 	}
-	b.config.Logger.Warn("this version of NATS has not passed Sidestep's test with failing nodes, so events may stall or be lost when a node fails: "+
-		"run nats-server "+trialVersions[0]+" on all nodes, or test yours as docs/administration/backends.md#nats-versions says", "version", version)
+	b.config.Logger.Warn("this version of NATS has not passed Sidestep's tests with failing nodes, so events may stall or be lost when a node fails: "+
+		"run nats-server "+testedVersion+" on all nodes, or test yours as docs/administration/backends.md#nats-versions says", "version", version)
 }
 
 // isBefore reports whether a server's version is known to be lower than major, minor and patch.

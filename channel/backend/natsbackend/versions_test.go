@@ -224,10 +224,10 @@ func TestWarnIfUntested_WarnsOnceAndOnlyOfClusters(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
 	b := &Backend{config: Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
-	for _, s := range [][2]string{{"", "2.11.0"}, {"c", trialVersions[0]}, {"c", "2.11.17"}, {"c", "2.12.0"}} {
+	for _, s := range [][2]string{{"", "2.11.0"}, {"c", testedVersion}, {"c", "2.15.2"}, {"c", "2.12.0"}} {
 		b.warnIfUntested(s[0], s[1])
 	}
-	if strings.Count(log.String(), "\n") != 1 || !strings.Contains(log.String(), "version=2.11.17") {
-		t.Errorf("logged %q, want one warning of 2.11.17", &log)
+	if strings.Count(log.String(), "\n") != 1 || !strings.Contains(log.String(), "version=2.15.2") {
+		t.Errorf("logged %q, want one warning of 2.15.2, which can skip events", &log)
 	}
 }

@@ -113,6 +113,9 @@ func (s *scene) logDiagnostics(ctx context.Context) {
 	out, _ := exec.CommandContext(ctx, "kubectl", "-n", s.ns, "get",
 		"sidestepchannels,subscriptions,sequences,pods,events", "-o", "wide").CombinedOutput()
 	s.t.Logf("%s", out)
+	// The steps log who repeats a call.
+	out, _ = exec.CommandContext(ctx, "kubectl", "-n", s.ns, "logs", "-l", "!none", "--prefix", "--tail", "20", "--ignore-errors").CombinedOutput()
+	s.t.Logf("%s", out)
 }
 
 // text returns the string at a path in an object, or "" if there is none.

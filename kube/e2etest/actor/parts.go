@@ -42,7 +42,10 @@ func (s *step) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.mu.Lock()
-	s.calls[r.Header.Get("Ce-Id")]++
+	id := r.Header.Get("Ce-Id")
+	if s.calls[id]++; s.calls[id] > 1 {
+		fmt.Printf("%s call %d for %q, from %s\n", time.Now().Format(time.StampMilli), s.calls[id], id, r.RemoteAddr)
+	}
 	s.mu.Unlock()
 	body, via, err := payload(r)
 	if err != nil {

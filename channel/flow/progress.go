@@ -72,6 +72,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	if t.Last.Err != nil {
 		text = t.Last.Err.Error()
 	}
+	if len(text) > maxErrorText {
+		text = strings.ToValidUTF8(text[:maxErrorText-len("...")], "") + "..."
+	}
 	b64 := base64.RawURLEncoding.EncodeToString
 	fields := []string{
 		"1",
@@ -81,7 +84,7 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 		strconv.Itoa(t.Last.Status),
 		strconv.FormatInt(t.Last.RetryAfter.Milliseconds(), 10),
 		b64(t.Last.Body[:min(len(t.Last.Body), egress.MaxErrorBody)]),
-		b64([]byte(text[:min(len(text), maxErrorText)])),
+		b64([]byte(text)),
 	}
 	if t.Final {
 		fields[5] = "-1"

@@ -3,6 +3,7 @@ package flow
 import (
 	"bytes"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -47,5 +48,26 @@ func TestARecordOfAFormerKeyGoesOnWhereItWas(t *testing.T) {
 	}
 	if sign.SetKeys() == nil || sign.SetKeys([]byte("short")) == nil {
 		t.Error("no key, or a short one, is taken")
+	}
+}
+
+func TestALongErrorIsCutBetweenLettersAndMarked(t *testing.T) {
+	var sign Signer
+	if err := sign.SetKeys(bytes.Repeat([]byte("a"), MinKey)); err != nil {
+		t.Fatal(err)
+	}
+	e := &event.Event{ID: "1", Source: "/x", Type: "t"}
+	for text, want := range map[string]string{
+		strings.Repeat("ä", 128): strings.Repeat("ä", 128),
+		strings.Repeat("ä", 129): strings.Repeat("ä", 126) + "...",
+	} {
+		h := sign.Header(e, "uid", &Progress{Tried: Tried{Tried: egress.Tried{Last: egress.Result{Err: errors.New(text)}}}})
+		p, err := sign.Progress(&backend.Record{Header: []backend.Header{h}}, e, "uid")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := p.Tried.Last.Err.Error(); got != want {
+			t.Errorf("%d bytes are stored as %q", len(text), got)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/history"
@@ -56,7 +57,7 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 		case r.Status == history.Unfinished && slices.ContainsFunc(left, func(s Stay) bool { return s.ForParts }):
 		case r.Status == history.Dead && cancelled && len(left) > 0:
 		default:
-			fault("has a run of %s that is %s: %+v", r.Flow, r.Status, r.Progress)
+			fault("has a run of %s that is %s (cancelled: %t):%s", r.Flow, r.Status, cancelled, entriesOf(runs))
 		}
 		isRoot := r.Flow == h.tree.root.name
 		if isRoot {
@@ -96,4 +97,18 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 		fault("has %d calls, want %d or more", calls, len(want))
 	}
 	return errors.Join(faults...)
+}
+
+// entriesOf lists the entries of all runs, one on each line.
+func entriesOf(runs []history.Run) string {
+	var text strings.Builder
+	for _, r := range runs {
+		for _, e := range r.Entries {
+			fmt.Fprintf(&text, "\n  %s %s/%s, branch %q: %s, opens %q", e.Ended.Format(time.StampMilli), r.Flow, r.Run, e.Branch, e.Status, e.Opens)
+			for _, s := range e.Steps {
+				fmt.Fprintf(&text, "; %s %s", s.Kind, s.Task)
+			}
+		}
+	}
+	return text.String()
 }

@@ -75,6 +75,7 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 		History: c.RunHistory, OwnerOf: c.OwnerOf, Vanished: d.runs.Vanished,
 		Signer: &eng.Signer, Sender: c.Sender, Engine: eng,
 	})
+	d.runs.RecordWithdrawn = d.recording.Withdrawn
 	d.canceller = &runs.Canceller{Registry: d.runs, HurryOrders: eng.HurryOrders, Withdraw: d.waits.WithdrawCancelled, Record: d.recording.Cancelled}
 	callLogs := workflows.NewCallLogs(c.Backend, eng.Sides, &eng.Tables, eng.Warner)
 	d.workflows = workflows.New(workflows.Deps{

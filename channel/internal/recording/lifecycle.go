@@ -46,9 +46,8 @@ func (p *Page) emitEnded() {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
 		p.emit("completed", data)
-	// Both the cancel command and the run's tasks see a cancellation. Only the command (p.task is nil) emits the event, to avoid
-	// duplicates.
-	case e.Status == history.Cancelled && p.task == nil:
+	// The cancel command, the run's tasks and its joins all see a cancellation. Only the command emits the event, to avoid duplicates.
+	case p.byCancelCommand:
 		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:
 		failure := *e.Error

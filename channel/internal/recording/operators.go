@@ -41,7 +41,18 @@ func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page
 
 // Cancelled records in history that e's run is cancelled. This cannot be left to e's task, because e may wait in its log for days.
 func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
+	return recorder.cancel(ctx, s, e, true)
+}
+
+// Withdrawn is like Cancelled, but emits no lifecycle event. A join calls it when it removes e, in case the cancel command was interrupted.
+// Both write the same history entry, so it counts once.
+func (recorder *Recorder) Withdrawn(ctx context.Context, s *flow.Step, e *event.Event) error {
+	return recorder.cancel(ctx, s, e, false)
+}
+
+func (recorder *Recorder) cancel(ctx context.Context, s *flow.Step, e *event.Event, byCommand bool) error {
 	pages := recorder.change(s, e, func(p *Page) {
+		p.byCancelCommand = byCommand
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
 		p.setStatus(history.Cancelled, seqCancelled)
 	})

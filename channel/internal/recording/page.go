@@ -49,6 +49,8 @@ type Page struct {
 	of       flow.Run
 	kept     bool // false if history is off and the page only emits lifecycle events
 
+	byCancelCommand bool
+
 	entry      history.Entry
 	definition string
 	dataBytes  int

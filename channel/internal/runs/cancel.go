@@ -224,16 +224,17 @@ func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err err
 }
 
 // TellCancelled finds the cancelled runs among the given records, which wait in a join. For each such run, it marks the callback
-// links as cancelled, notifies the caller and deletes the run's files.
-func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
+// links as cancelled, notifies the caller, records the run's end and deletes its files.
+func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) (err error) {
 	var stored []StoredRun
 	for _, part := range parts {
 		if r, ok := reg.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && reg.IsCancelled(host, r.Event) {
 			stored = append(stored, r)
 			reg.DiscardFiles(ctx, host.Channel, r.Event)
+			err = errors.Join(err, reg.RecordWithdrawn(ctx, r.Step, r.context.On(r.Event)))
 		}
 	}
-	return reg.notifyCancelled(ctx, stored)
+	return errors.Join(err, reg.notifyCancelled(ctx, stored))
 }
 
 // IsCancelled reports whether the run of an event at s is cancelled.
@@ -262,9 +263,11 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Normally Cancel finds a waiting event and records its cancellation. But it misses an event that is just about to start waiting for a
-	// callback, after the step responded with 202. Add the step and the event to the outcome, so that this task records the cancellation.
-	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
+	// Normally Cancel finds a waiting event and records its cancellation. But it can miss an event that is just about to start waiting, or
+	// be interrupted. Add the step and the event to the outcome, so that this task records the cancellation. A message for a workflow's run
+	// is left out, because it is no run of that workflow.
+	p, isPart := join.PartOf(&t.Input().Record.Record)
+	if isPart && t.At().Detour != nil && t.At().Event == t.Input().Event && (s.Workflow == nil || p.AwaitsAnswer()) {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}
 	return cancelled

@@ -19,6 +19,9 @@ import (
 // Registry finds stored runs, and knows which are cancelled or migrated. It implements engine.Cancellations.
 type Registry struct {
 	Deps
+	// RecordWithdrawn notes in history that a cancelled run has left its join. It is set after New, as the recorder needs the Registry.
+	RecordWithdrawn func(context.Context, *flow.Step, *event.Event) error
+
 	known      cancellations
 	flags      flagCache
 	migrations migrations

@@ -66,8 +66,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 // Recall loads the earlier versions of step s's flow from the store into v. The trailing arguments are the versions that the caller needs.
 // On error, v is unchanged.
 //
-// Recall reads the store once per View, and again if a needed version is missing, or if it last read before the time settled. Until then
-// a slower process may still note a version that this one has missed.
+// Recall reads the store once per View, and again if a needed version is missing, or if its last read was before the argument settled.
+// Until that time, a slower process may still note a version that this process has missed.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, settled time.Time, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	last := v.Recalled(s)

@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// The cancellation is stored, but not recorded, as if the process had crashed in between. The join's next leader removes what waits.
+// The cancellation is stored, but its history entry is lost, as if the process had crashed in between. The join's next leader then
+// removes the run's waiting events.
 func TestHistory_AnInterruptedCancelEndsTheRunsThatWaitInAJoin(t *testing.T) {
 	const joined = `
 apiVersion: flows.knative.dev/v1

@@ -63,8 +63,8 @@ type Runs interface {
 	IsCancelled(*flow.Step, *event.Event) bool
 	// CancelledWaits returns the keys under which cancelled runs were waiting in joins. The result is read-only.
 	CancelledWaits() map[string]bool
-	// TellCancelled takes records that wait in a join. For each whose run is cancelled, it closes the callback links and notifies any
-	// sender that waits for the run's answer.
+	// TellCancelled takes records that wait in a join. For each whose run is cancelled, it closes the callback links, notifies any
+	// sender that waits for the run's answer, and records the run's end in history.
 	TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error
 }
 

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 )
 
 // shop has a workflow that branches on its input's "do" field. The Sequence is only there for the test to learn the URL.
@@ -69,6 +70,11 @@ do:
       metadata: {sidestep.dev/parallel: 8}
       for: {in: '[range(60) | if . == 27 then "broken" else "print" end]'}
       do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
+  - ahead:
+      if: .do == "ahead"
+      metadata: {sidestep.dev/parallel: 16}
+      for: {in: '[range(16) | if . == 0 then "broken" else "slow" end]'}
+      do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
   - leaves:
       if: .do == "leaves"
       metadata: {sidestep.dev/parallel: 64}
@@ -98,6 +104,8 @@ func openShop(t *testing.T, history string) (w *session, restart func()) {
 		switch r.URL.Path {
 		case "/broken":
 			w.WriteHeader(http.StatusInternalServerError)
+		case "/slow":
+			time.Sleep(500 * time.Millisecond)
 		case "/ocr":
 			if body, _ := io.ReadAll(r.Body); regexp.MustCompile(`6[123]`).Match(body) {
 				http.Error(w, "smudged "+string(body), http.StatusUnprocessableEntity)
@@ -243,6 +251,14 @@ func TestWhyNamesTheFailedRoundFirst(t *testing.T) {
 		w.whyIsShort("split", "split is a dead letter", "dead redrive --id split")
 		restart()
 	}
+}
+
+// History returns only a few of the rounds. The others end after the failed one, and must not be taken for its redrive.
+func TestWhyDoesNotGiveAFailedRoundTheEndOfAnother(t *testing.T) {
+	w, _ := openShop(t, "{}")
+	w.order("ahead", http.StatusBadGateway)
+	w.until(" 0  unfinished\n 2  dead", "runs --count")
+	w.tells("why ahead", "the inner run of ahead[0] is a dead letter", "!is completed")
 }
 
 // whyIsShort checks that "why" fits 40 lines, has the given beginning, and offers only the given command.

@@ -21,6 +21,15 @@ func (k Key) Entry() string {
 	return entry
 }
 
+// Scope returns the suffix of Key.Run, which is a ShortScope. It is "" for a Broker, where one event starts only one run.
+func (k Key) Scope() string {
+	_, scope, _ := strings.Cut(k.Run, ".")
+	return scope
+}
+
+// ShortScope truncates a flow.Run.Scope, as it only has to tell apart the runs that one event has started.
+func ShortScope(scope string) string { return scope[:min(len(scope), 10)] }
+
 // Status is the state of a run.
 type Status string
 

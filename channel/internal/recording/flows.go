@@ -172,11 +172,8 @@ func (f *recordedFlow) runOf(e *event.Event) runName {
 	if f.kind == kindBroker {
 		return runName{f.flowName, run.Entry, ""}
 	}
-	return runName{f.flowName, run.Entry, short(run.Scope)}
+	return runName{f.flowName, run.Entry, history.ShortScope(run.Scope)}
 }
-
-// short truncates a hash that only has to be unique within one run.
-func short(hash string) string { return hash[:min(len(hash), 10)] }
 
 func (n runName) key() history.Key {
 	key := history.Key{Namespace: n.namespace, Flow: n.name, Run: n.entry}
@@ -190,7 +187,7 @@ func (n runName) key() history.Key {
 func (f *recordedFlow) branchOf(s *flow.Step, e *event.Event) string {
 	switch {
 	case f.kind == kindBroker:
-		return s.Name + " " + short(flow.ContextIn(e).Run.Scope)
+		return s.Name + " " + history.ShortScope(flow.ContextIn(e).Run.Scope)
 	case f.kind == kindChannel:
 		return s.Name
 	case f.kind == kindParallel && (s.Part.Filter || !s.IsJoined(e)):

@@ -33,8 +33,10 @@ type Hop struct {
 	RunSource string `json:"runSource,omitempty"`
 	// WorkflowID is the run's $workflow.id, if the step is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
-	// Inner is set if a workflow has called this flow for its answer.
-	Inner bool `json:"inner,omitempty"`
+	// Inner is set if a workflow has called this flow for its answer. Scope is then the run's history.Key.Scope, which tells it from the
+	// runs of other rounds. An older dispatcher leaves Scope empty.
+	Inner bool   `json:"inner,omitempty"`
+	Scope string `json:"scope,omitempty"`
 	// Trace is the ID of the trace that the event travels with, "" if there is none.
 	Trace string `json:"trace,omitempty"`
 	// Bytes is the size of the data. Reference is set if the data was passed by reference rather than inline.

@@ -20,9 +20,10 @@ type Now struct {
 	Wakes bool `json:"wakes,omitempty"`
 	// Because is the reason why the event is waiting or became a dead letter.
 	Because string `json:"because,omitempty"`
-	// Answer and Inner are as in Run.
+	// Answer, Inner and Scope are as in Run.
 	Answer string `json:"answer,omitempty"`
 	Inner  bool   `json:"inner,omitempty"`
+	Scope  string `json:"scope,omitempty"`
 	// Name is what to call an inner run in place of its ID. Covered is set if the outer run's redrive is to be offered, and not its own.
 	Name    string `json:"name,omitempty"`
 	Covered bool   `json:"covered,omitempty"`

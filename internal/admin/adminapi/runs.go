@@ -35,9 +35,10 @@ type Run struct {
 	// Reason is why the run is waiting, one of RunReasons. Because describes its last failure.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
-	// Answer is the beginning of the response that made the run a dead letter. Inner is as in Hop.
+	// Answer is the beginning of the response that made the run a dead letter. Inner and Scope are as in Hop.
 	Answer string `json:"answer,omitempty"`
 	Inner  bool   `json:"inner,omitempty"`
+	Scope  string `json:"scope,omitempty"`
 	// StepRemoved is set if the run is a dead letter, and the step that failed is no longer in the flow.
 	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// NewerVersion is set if the run needs a newer version of its flow than the queried process has.

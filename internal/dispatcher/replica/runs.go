@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
@@ -100,6 +101,9 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: adminapi.RemovedStep,
 		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Tasks: r.Tasks,
 		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type}, Inner: r.IsInner(),
+	}
+	if out.Inner {
+		out.Scope = history.ShortScope(r.Run.Scope)
 	}
 	if out.Flow, _ = flowOf(s.Channel, s.Subscription); r.For != nil {
 		out.Step = timeline.StepName(r.For.StepName())

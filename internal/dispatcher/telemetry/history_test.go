@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 func remembering() (*Metrics, *History) {
@@ -39,6 +40,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 		Attempt: 2, Status: 503, Error: "e", Pause: time.Minute, Answered: true, AnswerID: "a", AnswerSource: "b", Pod: "p", Spilled: "because",
 		Trace: "f", Answer: "not today", Slow: true, Step: "s", Final: true, Onward: true, For: "n/a,n/b", Ending: "dropped", Why: "answered 503",
 		RunID: "r", RunSource: "o", WorkflowID: "w", Late: true, Task: "a/b", Began: []adminapi.Begun{{Task: "a", Times: 1}, {Task: "a/b", Times: 300}}, Abandoned: true,
+		Inner: true, Scope: "k",
 	}
 	due := h.Start.Add(time.Hour)
 	h.Due = &due
@@ -55,6 +57,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 	h.Began = slices.Repeat([]adminapi.Begun{{Task: strings.Repeat("x", 120), Times: 100_000}}, 256)
 	h.Leg, h.Travel, h.Spilled, h.Ending = "step", "stored", "", ""
 	h.WorkflowID = h.WorkflowID[:36] // a real workflow ID is a UUID, and so never longer
+	h.Scope = history.ShortScope(h.Scope)
 	if n := len(encodeHop(nil, &h)); n > chunkBytes-16 {
 		t.Errorf("a hop with long texts takes %d bytes, more than there is room for", n)
 	}

@@ -38,11 +38,11 @@ func wholeNames(names string) string {
 }
 
 // texts returns h's string fields in encoding order. Namespace, Source and ID must come first, as decoder.head reads only those.
-func texts(h *adminapi.Hop) [23]*string {
+func texts(h *adminapi.Hop) [24]*string {
 	return [...]*string{
 		&h.Namespace, &h.Source, &h.ID, &h.Type, &h.Leg, &h.Travel, &h.Channel, &h.Subscription, &h.Dest,
 		&h.Error, &h.AnswerID, &h.AnswerSource, &h.Pod, &h.Spilled, &h.Trace, &h.Answer, &h.Step, &h.For, &h.Ending,
-		&h.Task, &h.RunID, &h.RunSource, &h.WorkflowID,
+		&h.Task, &h.RunID, &h.RunSource, &h.WorkflowID, &h.Scope,
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // Hops streams each hop (delivery attempt) to watching HTTP clients as a JSON line. Without watchers, a hop costs one atomic
@@ -85,12 +86,14 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun sets h.WorkflowID and h.Inner. If an event other than e started the run, it also sets h.RunID and h.RunSource to that event's id
-// and source.
+// nameRun sets h.WorkflowID, h.Inner and h.Scope. If an event other than e started the run, it also sets h.RunID and h.RunSource to that
+// event's id and source.
 func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
 	of := flow.ContextIn(e)
 	run := &of.Run
-	h.Inner = of.Caller.Workflow
+	if h.Inner = of.Caller.Workflow; h.Inner {
+		h.Scope = history.ShortScope(run.Scope)
+	}
 	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {
 		h.RunID, h.RunSource = run.ID, run.Source
 	}

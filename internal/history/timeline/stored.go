@@ -19,7 +19,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 	step := withTasks(terminal.Text(r.Step), r.Tasks...)
 	n := adminapi.Now{
 		ID: r.ID, Entry: r.Entry, State: adminapi.Waiting, Text: "for " + step, Since: r.Since, Because: r.Because, Answer: r.Answer, Inner: r.Inner,
-		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait, Tasks: r.Tasks,
+		Step: r.Step, Flow: cmp.Or(r.Flow, r.Channel), Subscription: r.Subscription, Wait: r.Wait, Tasks: r.Tasks, Scope: r.Scope,
 	}
 	switch r.Reason {
 	case adminapi.ForStep:

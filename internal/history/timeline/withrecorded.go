@@ -100,9 +100,14 @@ func (r *joined) last() time.Time {
 	return r.Run.Ended
 }
 
+// mayHaveScope reports whether the run can be the one with the given scope. The rounds of a loop call a flow with one id, and at one time.
+func (r *joined) mayHaveScope(scope string) bool {
+	return scope == "" || cmp.Or(r.Run.Scope(), scope) == scope
+}
+
 // owns reports whether n, which describes an event found in the store, belongs to this run.
 func (r *joined) owns(n *adminapi.Now) bool {
-	if n.Flow != r.flow() || n.Entry != r.Run.Entry() {
+	if n.Flow != r.flow() || n.Entry != r.Run.Entry() || !r.mayHaveScope(n.Scope) {
 		return false
 	}
 	if n.Inner && r.isOver() && (n.Paused || n.Letter != "") {
@@ -117,12 +122,12 @@ func (r *joined) hasCall(h *adminapi.Hop) bool {
 	return has && h.Namespace == r.Run.Namespace
 }
 
-// mayHave reports whether h could belong to the run, judging by flow, source and time. A Trigger's channel does not name its
-// Broker, so a Trigger's hop can match the run of any Broker.
+// mayHave reports whether h could belong to the run, judging by flow, source, scope and time. A Trigger's channel does not name
+// its Broker, so a Trigger's hop can match the run of any Broker.
 func (r *joined) mayHave(h *adminapi.Hop) bool {
 	flow, kind := sequence.OwnerOf(channelOf(h))
 	inFlow := cmp.Or(flow, channelOf(h)) == r.flow() || kind == sequence.TriggerKind && r.Run.Kind == sequence.BrokerKind
-	return inFlow && h.Namespace == r.Run.Namespace && cmp.Or(h.RunSource, h.Source) == r.Run.Source &&
+	return inFlow && h.Namespace == r.Run.Namespace && cmp.Or(h.RunSource, h.Source) == r.Run.Source && r.mayHaveScope(h.Scope) &&
 		h.Start.After(r.Run.Started.Add(-clocksDiffer)) && (!r.isOver() || !h.Start.After(r.last()))
 }
 

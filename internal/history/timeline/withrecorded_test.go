@@ -23,6 +23,15 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 	stored := func(entry string) adminapi.Seen {
 		return adminapi.Seen{Stored: []adminapi.Now{{State: adminapi.Waiting, Flow: "n/w", Entry: entry}}}
 	}
+	inRound := func(scope string, h adminapi.Hop) adminapi.Hop {
+		h.Inner, h.Scope = true, scope
+		return h
+	}
+	storedInRound := func(scope string) adminapi.Seen {
+		seen := stored("e")
+		seen.Stored[0].Inner, seen.Stored[0].Scope = true, scope
+		return seen
+	}
 	for name, c := range map[string]struct {
 		status history.Status
 		seen   adminapi.Seen
@@ -38,6 +47,10 @@ func TestHistoryAndRecentCallsTellOneRun(t *testing.T) {
 		"the store has it":                  {history.Unfinished, stored("e"), "waiting 1"},
 		"its record is not settled yet":     {history.Faulted, stored("e"), "faulted 1"},
 		"the store has another with its id": {history.Completed, stored("other"), "done 1, stored"},
+		"its round was redriven":            {history.Dead, recent(adminapi.Done, "", inRound("1", call("w", 3))), "done 2"},
+		"another round has ended since":     {history.Dead, recent(adminapi.Done, "", inRound("2", call("w", 3))), "dead 1, done 1"},
+		"the store has its round":           {history.Unfinished, storedInRound("1"), "waiting 1"},
+		"the store has another round":       {history.Dead, storedInRound("2"), "dead 1, stored"},
 	} {
 		var run adminapi.RecordedRun
 		run.Entries = []history.Entry{{

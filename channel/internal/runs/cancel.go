@@ -69,6 +69,10 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	if stored, err = cn.oneRun(stored); err != nil {
 		return cn.cancelledBefore(&c, err)
 	}
+	// The first record names the step at which the run is cancelled. A branch that has handed in its part is no longer at its step.
+	if i := slices.IndexFunc(stored, func(r StoredRun) bool { return r.Waits != ForParts || !r.Step.IsBranch() }); i > 0 {
+		stored[0], stored[i] = stored[i], stored[0]
+	}
 	cancelled, err := cn.putCancellation(ctx, c.Namespace, stored)
 	if err != nil {
 		return Cancellation{}, err

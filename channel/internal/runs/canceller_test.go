@@ -114,7 +114,9 @@ func TestCanceller_CancellingEndsAllBranchesAndTheirJoin(t *testing.T) {
 		if got := w.Status("p-0").Unjoined; got != 1 {
 			t.Errorf("%d runs count as waiting in the join", got)
 		}
-		w.CancelRun("order-1")
+		if c := w.CancelRun("order-1"); c.Step != "b2" {
+			t.Errorf("it was cancelled at %s, which has answered: want b2", c.Step)
+		}
 		if got := w.Dispatcher.Joins(EveryStep)[0].Keys; got != 0 {
 			t.Errorf("%d keys still wait", got)
 		}

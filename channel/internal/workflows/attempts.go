@@ -50,7 +50,9 @@ func (w *activation) nextAttempt(c *call) *engine.Retry {
 		if c.intent.Waits() {
 			need = engine.IntentNeed
 		}
-		w.rt.Logger.SayStoreAway(w.step.UID, need, c.result.Err)
+		if !c.abandoned { // otherwise we have interrupted the store ourselves
+			w.rt.Logger.SayStoreAway(w.step.UID, need, c.result.Err)
+		}
 		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
 		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), maxStorePause)
 		r.Tried.NotBefore = time.Now().Add(r.Pause)

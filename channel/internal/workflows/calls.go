@@ -193,7 +193,7 @@ func (w *activation) finishCall(c *call) {
 	w.lastTask, w.lastAttempt = e.Task, h.Attempt+c.retried
 	again := w.nextAttempt(c)
 	c.intent.End(res, again != nil && intentNumber(e, again.Tried) == intentNumber(e, w.tried(e)))
-	if again != nil {
+	if again != nil && !c.abandoned {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
 // While the payload store is down, work that needs it waits and logs the reason. Other work continues.
@@ -69,6 +70,32 @@ func TestStoreOutage_AnInnerWorkflowRunsOnlyOnce(t *testing.T) {
 		w.Sleep(5 * time.Minute)
 		w.WantCalls("http://a", 1)
 		w.WantCalls("http://b", 1)
+	})
+}
+
+func TestStoreOutage_IsNotReportedForACallThatWasCutOff(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		var log syncLog
+		w := NewPayloadWorld(t, log.configure)
+		defer w.Stop()
+		w.Step("http://a", Accept)
+		w.Step("http://b", Accept)
+		w.Apply(WorkflowChannel(t, "ns", "c0", "race: {fork: {compete: true, branches: [{"+AsksA+"}, {"+CallsB+"}]}}", "a", "b"))
+		w.Blobs.SetPlan(func(faultstore.Op, string) error {
+			time.Sleep(time.Second) // b wins meanwhile
+			return context.Canceled
+		})
+		w.Publish("c0", InputOf("1", "{}"))
+		w.Sleep(1500 * time.Millisecond)
+		w.Blobs.SetPlan(nil)
+		w.Sleep(time.Minute)
+		w.WantCalls("http://a", 0)
+		w.WantCalls("http://b", 1)
+		log.mu.Lock()
+		defer log.mu.Unlock()
+		if strings.Contains(log.text.String(), "events wait for the payload store") {
+			t.Errorf("the log reports an outage:\n%s", &log.text)
+		}
 	})
 }
 

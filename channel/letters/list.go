@@ -263,7 +263,8 @@ func (st *Store) letterOf(rec *backend.Delivery, log *letterLog) Letter {
 	}
 	if p != nil {
 		last := &p.Tried.Last
-		l.Attempts, l.Status, l.Answer = p.Tried.Attempts, last.Status, strings.ToValidUTF8(string(last.Body), "\uFFFD")
+		l.Attempts, l.Status = p.Tried.Attempts, last.Status
+		l.Answer = strings.TrimSuffix(strings.ToValidUTF8(string(last.Body), "\uFFFD"), "\uFFFD") // a long body was cut, maybe inside a letter
 		if last.Err != nil {
 			l.Reason = last.Err.Error() + remark
 		}

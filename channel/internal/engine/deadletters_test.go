@@ -655,3 +655,17 @@ func TestDeadLetters_ManySmallOnesDoNotPauseTheirStepAfterARestart(t *testing.T)
 		}
 	})
 }
+
+func TestDeadLetters_ALongAnswerIsCutBetweenLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://s0", Status(400, strings.Repeat("漢", 400)))
+		w.Apply(Sequence(1, channel.Always, nil)...)
+		w.Publish("c0", NewEvent("1"))
+		w.Sleep(time.Minute)
+		if got := w.Letters(channel.DeadLetterQuery{}); len(got) != 1 || got[0].Answer != strings.Repeat("漢", egress.MaxErrorBody/3) {
+			t.Errorf("got %+v", got)
+		}
+	})
+}

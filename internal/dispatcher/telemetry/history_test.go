@@ -155,6 +155,15 @@ func busy(m *Metrics, events int) {
 	}
 }
 
+func TestALongAnswerIsCutBetweenLetters(t *testing.T) {
+	t.Parallel()
+	h := sampleHop(0)
+	h.Result = &egress.Result{Status: 400, Attempts: 1, Err: errors.New("no"), Body: []byte(strings.Repeat("漢", 400))}
+	if got := lineOf(h).Answer; got != strings.Repeat("漢", maxAnswer/3) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestWhatFailedOutlivesABusyHour(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()

@@ -16,12 +16,14 @@ const maxText = 440
 const maxBegan = 2 << 10
 
 // cut shortens a text to maxText, at a character boundary.
-func cut(text string) string {
-	if len(text) <= maxText {
+func cut(text string) string { return cutAt(text, maxText) }
+
+func cutAt(text string, maxBytes int) string {
+	if len(text) <= maxBytes {
 		return text
 	}
-	end := maxText
-	for end > maxText-utf8.UTFMax && !utf8.RuneStart(text[end]) {
+	end := maxBytes
+	for end > maxBytes-utf8.UTFMax && !utf8.RuneStart(text[end]) {
 		end--
 	}
 	return text[:end]

@@ -69,13 +69,13 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	}
 	if h.Leg == channel.ToDeadLetter { // a dead letter carries the failure's details in an attribute
 		why, _ := base64.StdEncoding.DecodeString(h.Event.Get("knativeerrordata"))
-		l.Answer = string(why[:min(len(why), maxAnswer)])
+		l.Answer = answerOf(why)
 	}
 	if h.Result.Err != nil {
 		l.Error, l.Abandoned = h.Result.Err.Error(), errors.Is(h.Result.Err, flow.ErrAbandoned)
 	}
 	if h.Result.Err != nil || h.Halt == flow.RunFaulted {
-		l.Answer = string(h.Result.Body[:min(len(h.Result.Body), maxAnswer)])
+		l.Answer = answerOf(h.Result.Body)
 	}
 	if r := h.Result.Reply; r != nil {
 		l.Answered, l.Onward = true, h.Leg == channel.ToStep && h.Subscription.Reply != nil
@@ -109,6 +109,11 @@ func dueOf(e *event.Event) *time.Time {
 
 // maxAnswer is how many bytes of a failing step's answer are reported.
 const maxAnswer = 200
+
+// answerOf returns the beginning of a failing step's answer, cut between letters.
+func answerOf(body []byte) string {
+	return cutAt(string(body[:min(len(body), maxAnswer+1)]), maxAnswer)
+}
 
 // hop sends a hop to all watchers.
 func (s *Hops) hop(h *channel.Hop) {

@@ -35,7 +35,9 @@ document:
   metadata:
     sidestep.dev/broker: news
     sidestep.dev/channel: {deduplicate: 1h, history: %[2]s}
-    sidestep.dev/targets: {leaf: {ref: {apiVersion: flows.knative.dev/v1, kind: Sequence, name: leaf}}}
+    sidestep.dev/targets:
+      leaf: {ref: {apiVersion: flows.knative.dev/v1, kind: Sequence, name: leaf}}
+      pair: {ref: {apiVersion: flows.knative.dev/v1, kind: Parallel, name: pair}}
     sidestep.dev/labels: {way: '${ .do }'}
 do:
   - charge:
@@ -75,6 +77,20 @@ do:
       metadata: {sidestep.dev/parallel: 16}
       for: {in: '[range(16) | if . == 0 then "broken" else "slow" end]'}
       do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
+  - naps:
+      if: .do == "naps"
+      metadata: {sidestep.dev/parallel: 2}
+      for: {in: '["nap", "stall"]'}
+      do: [{read: {run: {workflow: {namespace: default, name: page, version: '1.0.0', input: {path: '${ $item }'}}}}}]
+  - pairs:
+      if: .do == "pairs"
+      metadata: {sidestep.dev/parallel: 8}
+      for: {in: '[range(8)]'}
+      do: [{read: {call: event, with: {target: pair, event: {type: pair, data: '${ "pair \($index)" }'}}}}]
+      output: {as: '${ $input }'}
+  - rest:
+      if: .do == "pairs"
+      wait: P1D
   - leaves:
       if: .do == "leaves"
       metadata: {sidestep.dev/parallel: 64}
@@ -87,7 +103,16 @@ metadata: {name: leaf}
 spec: {steps: [{uri: %[1]s/ocr}]}
 ---
 document: {dsl: '1.0.3', namespace: default, name: page, version: '1.0.0'}
-do: [{ocr: {call: http, with: {method: post, endpoint: '%[1]s/{path}'}}}]
+do:
+  - nap: {if: .path == "nap", wait: P1D}
+  - ocr: {call: http, with: {method: post, endpoint: '%[1]s/{path}'}}
+---
+apiVersion: flows.knative.dev/v1
+kind: Parallel
+metadata: {name: pair}
+spec:
+  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {join: {within: 1h}}}
+  branches: [{subscriber: {uri: %[1]s/print}}, {subscriber: {uri: %[1]s/ocr}}]
 `
 
 // openShop runs the shop flows with the given history setting. The returned function replaces the dispatcher with a new process.
@@ -104,6 +129,11 @@ func openShop(t *testing.T, history string) (w *session, restart func()) {
 		switch r.URL.Path {
 		case "/broken":
 			w.WriteHeader(http.StatusInternalServerError)
+		case "/stall":
+			select {
+			case <-r.Context().Done():
+			case <-t.Context().Done():
+			}
 		case "/slow":
 			time.Sleep(500 * time.Millisecond)
 		case "/ocr":
@@ -259,6 +289,24 @@ func TestWhyDoesNotGiveAFailedRoundTheEndOfAnother(t *testing.T) {
 	w.order("ahead", http.StatusBadGateway)
 	w.until(" 0  unfinished\n 2  dead", "runs --count")
 	w.tells("why ahead", "the inner run of ahead[0] is a dead letter", "!is completed")
+}
+
+func TestRunsDoesNotGiveASleepingRoundTheCallOfAnother(t *testing.T) {
+	w, _ := openShop(t, "{}")
+	w.order("naps", http.StatusAccepted)
+	w.until("the call to end at task ocr", "runs")
+	w.until("its time at task nap", "runs")
+	w.tells("runs --reason delay", "its time at task nap")
+}
+
+func TestWhyKnowsThatTheRoundsOfAParallelHaveEnded(t *testing.T) {
+	w, _ := openShop(t, "{keep: 0s}")
+	w.order("pairs", http.StatusAccepted)
+	w.until("it sleeps in its task rest", "why pairs")
+	w.url = strings.Replace(w.url, "greet-kn-sequence-0", "pair-kn-parallel", 1)
+	w.postData("other", "smudged 61")
+	w.until("other", "dead list")
+	w.tells("why pairs --all", "is completed", "!unknown")
 }
 
 // whyIsShort checks that "why" fits 40 lines, has the given beginning, and offers only the given command.

@@ -25,6 +25,8 @@ type Attempt struct {
 	Step      string `json:"step,omitempty"`
 	Entry     string `json:"entry,omitempty"`
 	StoredFor string `json:"storedFor,omitempty"`
+	// Scope is the Run.Scope of the record that the call is made for, if that is known.
+	Scope string `json:"scope,omitempty"`
 	// Task is the Path of the workflow's task that makes the call.
 	Task string `json:"task,omitempty"`
 	// Attempt counts from 1. Since is when the attempt began, and Until is when it times out. Until is nil if there is no

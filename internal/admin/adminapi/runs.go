@@ -97,18 +97,24 @@ func RunReasons() []string {
 // WithAttempts corrects each run's step, using the calls in flight. The step read from storage can be out of date, because an event is not
 // stored again when it goes straight to the next step.
 func WithAttempts(runs []Run, attempts []Attempt) {
-	byRecord := make(map[[2]string]*Attempt, len(attempts))
-	tasks := make(map[[2]string][]string)
+	byRecord := make(map[[2]string][]*Attempt, len(attempts))
 	for i := range attempts {
-		a := &attempts[i]
-		record := [2]string{a.Entry, a.StoredFor}
-		if byRecord[record] = a; a.Task != "" && !slices.Contains(tasks[record], a.Task) {
-			tasks[record] = append(tasks[record], a.Task)
-		}
+		record := [2]string{attempts[i].Entry, attempts[i].StoredFor}
+		byRecord[record] = append(byRecord[record], &attempts[i])
 	}
 	for i := range runs {
 		r := &runs[i]
-		if a := byRecord[[2]string{r.Entry, r.Subscription}]; a != nil && r.Reason != AsDeadLetter && r.Reason != Cancelled {
+		var a *Attempt
+		var tasks []string
+		for _, one := range byRecord[[2]string{r.Entry, r.Subscription}] {
+			if one.Scope != "" && r.Scope != "" && one.Scope != r.Scope {
+				continue // the call is of another round
+			}
+			if a = one; a.Task != "" && !slices.Contains(tasks, a.Task) {
+				tasks = append(tasks, a.Task)
+			}
+		}
+		if a != nil && r.Reason != AsDeadLetter && r.Reason != Cancelled {
 			r.Channel, r.Subscription, r.Step, r.Reason, r.Since, r.Until = a.Channel, a.Subscription, a.Step, ForStep, a.Since, a.Until
 			if r.Limit != "" {
 				r.Limit, r.Key, r.Because = "", "", ""
@@ -116,7 +122,8 @@ func WithAttempts(runs []Run, attempts []Attempt) {
 			if a.Because != "" {
 				r.Reason, r.Because = ForTurn, a.Because
 			}
-			r.Tasks = slices.Sorted(slices.Values(tasks[[2]string{a.Entry, a.StoredFor}]))
+			slices.Sort(tasks)
+			r.Tasks = tasks
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
 // attempts returns the in-flight calls to the steps that c selects.
@@ -31,6 +32,11 @@ func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 		}
 		if s := v.Step(u.Record); s != nil && (!u.Called.IsZero() || u.StoreNeed != "") {
 			one.StoredFor = s.FullName()
+			// An event that has gone on to another flow or Trigger no longer has the scope of its record.
+			from, _ := flowOf(s.Channel, s.Subscription)
+			if at, _ := flowOf(u.Channel, u.Subscription); s.UID == u.Subscription.UID || at == from && at != "" && u.Channel.Trigger == nil {
+				one.Scope = strings.Clone(history.ShortScope(flow.RunOf(e).Scope))
+			}
 		}
 		if u.Timeout > 0 && !u.Called.IsZero() {
 			until := u.Called.Add(u.Timeout)

@@ -32,7 +32,7 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		inFlight[a.Entry] = append(inFlight[a.Entry], a)
 	}
 	waitsAsChosen := func(r *channel.StoredRun) bool {
-		one := []adminapi.Run{{Entry: r.Run.Entry, Subscription: r.Step.FullName(), Reason: string(r.Waits), Tasks: r.Tasks}}
+		one := []adminapi.Run{{Entry: r.Run.Entry, Scope: innerScope(r), Subscription: r.Step.FullName(), Reason: string(r.Waits), Tasks: r.Tasks}}
 		adminapi.WithAttempts(one, inFlight[r.Run.Entry])
 		return (c.Reason == "" || c.Reason == one[0].Reason) && (c.Task == "" || slices.Contains(one[0].Tasks, c.Task))
 	}
@@ -95,15 +95,20 @@ func badRunCursor(c *adminapi.Choice) error {
 
 const waitedForStore = "events there have had to wait for the payload store, "
 
+// innerScope returns the adminapi.Run.Scope of r.
+func innerScope(r *channel.StoredRun) string {
+	if !r.IsInner() {
+		return ""
+	}
+	return history.ShortScope(r.Run.Scope)
+}
+
 func runOf(r *channel.StoredRun) adminapi.Run {
 	s, e := r.Step, r.Event
 	out := adminapi.Run{
 		ID: r.Run.ID, Source: r.Run.Source, Entry: r.Run.Entry, Channel: s.Channel.LogName(), Subscription: s.FullName(), Step: adminapi.RemovedStep,
 		Reason: string(r.Waits), Since: r.Since.UTC(), Wait: r.Subject, Cursor: r.Cursor, Tasks: r.Tasks,
-		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type}, Inner: r.IsInner(),
-	}
-	if out.Inner {
-		out.Scope = history.ShortScope(r.Run.Scope)
+		Event: &adminapi.StoredEvent{ID: e.ID, Source: e.Source, Type: e.Type}, Inner: r.IsInner(), Scope: innerScope(r),
 	}
 	if out.Flow, _ = flowOf(s.Channel, s.Subscription); r.For != nil {
 		out.Step = timeline.StepName(r.For.StepName())

@@ -120,9 +120,21 @@ func (w *whereabouts) doubtBeginning() {
 	s := w.stepIn(channelOf(first))
 	if s != nil && slices.ContainsFunc(w.Steps, func(other adminapi.Step) bool {
 		return flowOf(&other) == flowOf(s) && other.Subscription != s.Subscription
-	}) {
+	}) && !w.sawEachBranch(s) {
 		w.doubt(s.Channel, w.event.Last(), notSeen)
 	}
+}
+
+// sawEachBranch reports whether s is a step of a Parallel, and the event was seen at each branch or its filter.
+func (w *whereabouts) sawEachBranch(s *adminapi.Step) bool {
+	reached := func(s adminapi.Step) bool { return !w.reached[s.Subscription].IsZero() }
+	for _, branch := range w.Steps {
+		isFilter := func(filter adminapi.Step) bool { return filter.Reply == branch.Channel && reached(filter) }
+		if flowOf(&branch) == flowOf(s) && branch.Subscription != "" && !reached(branch) && !slices.ContainsFunc(w.Steps, isFilter) {
+			return false
+		}
+	}
+	return s.Kind == "Parallel"
 }
 
 func (w *whereabouts) first() *adminapi.Hop {

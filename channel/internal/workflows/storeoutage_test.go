@@ -81,13 +81,14 @@ func TestStoreOutage_IsNotReportedForACallThatWasCutOff(t *testing.T) {
 		w.Step("http://a", Accept)
 		w.Step("http://b", Accept)
 		w.Apply(WorkflowChannel(t, "ns", "c0", "race: {fork: {compete: true, branches: [{"+AsksA+"}, {"+CallsB+"}]}}", "a", "b"))
-		w.Blobs.SetPlan(func(faultstore.Op, string) error {
-			time.Sleep(time.Second) // b wins meanwhile
+		w.Blobs.SetPlan(func(_ faultstore.Op, name string) error {
+			if !strings.HasPrefix(name, "note/ns/late-") {
+				return nil
+			}
+			time.Sleep(time.Second) // b wins while the note of a's link is being stored
 			return context.Canceled
 		})
 		w.Publish("c0", InputOf("1", "{}"))
-		w.Sleep(1500 * time.Millisecond)
-		w.Blobs.SetPlan(nil)
 		w.Sleep(time.Minute)
 		w.WantCalls("http://a", 0)
 		w.WantCalls("http://b", 1)

@@ -119,7 +119,7 @@ func (r *joined) owns(n *adminapi.Now) bool {
 // hasCall reports whether the run's history includes the call that h records.
 func (r *joined) hasCall(h *adminapi.Hop) bool {
 	_, has := r.calls[keyOf(h)]
-	return has && h.Namespace == r.Run.Namespace
+	return has && h.Namespace == r.Run.Namespace && r.mayHaveScope(h.Scope)
 }
 
 // mayHave reports whether h could belong to the run, judging by flow, source, scope and time. A Trigger's channel does not name

@@ -95,3 +95,18 @@ func TestJourney_BeginsWithItsEarliestHop(t *testing.T) {
 		t.Errorf("it begins at %v", j.begin())
 	}
 }
+
+func TestAnInnerCallInTheSameMicrosecondIsNotTheOuterRuns(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	var outer adminapi.RecordedRun
+	outer.Entries = []history.Entry{{
+		Key: history.Key{Namespace: "n", Flow: "w", Run: "e.1"}, ID: "1", Kind: WorkflowKind, Began: at, Ended: at, Status: history.Dead,
+		Steps: []history.Step{{Kind: history.Call, Task: "read", At: at, Status: 200}},
+	}}
+	outer.Add(&outer.Entries[0])
+	inner := adminapi.Hop{Start: at, ID: "2", RunID: "1", Namespace: "n", Channel: "page", Leg: adminapi.ToStep, Status: 200, Inner: true, Scope: "2"}
+	seen := adminapi.Seen{Events: []adminapi.Event{{Hops: []adminapi.Hop{inner}, Now: []adminapi.Now{{State: adminapi.Done}}}}}
+	if WithRecorded(&seen, &adminapi.Recorded{Runs: []adminapi.RecordedRun{outer}}); len(seen.Events) != 2 || isInner(&seen.Events[0]) {
+		t.Errorf("want the outer run and the inner one, got %d runs, and the first is inner: %v", len(seen.Events), isInner(&seen.Events[0]))
+	}
+}

@@ -283,7 +283,7 @@ func TestWhyNamesTheFailedRoundFirst(t *testing.T) {
 	}
 }
 
-// History returns only a few of the rounds. The others end after the failed one, and must not be taken for its redrive.
+// History returns only a few of the rounds. The other rounds end after the failed round, and must not be taken for its redrive.
 func TestWhyDoesNotGiveAFailedRoundTheEndOfAnother(t *testing.T) {
 	w, _ := openShop(t, "{}")
 	w.order("ahead", http.StatusBadGateway)

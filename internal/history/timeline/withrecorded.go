@@ -100,7 +100,8 @@ func (r *joined) last() time.Time {
 	return r.Run.Ended
 }
 
-// mayHaveScope reports whether the run can be the one with the given scope. The rounds of a loop call a flow with one id, and at one time.
+// mayHaveScope reports whether the given scope equals the run's scope, or either scope is unknown. The inner runs of a loop share their id
+// and overlap in time, so only the scope tells them apart.
 func (r *joined) mayHaveScope(scope string) bool {
 	return scope == "" || cmp.Or(r.Run.Scope(), scope) == scope
 }

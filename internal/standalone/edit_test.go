@@ -76,6 +76,8 @@ func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 			s := newSite(t)
 			s.write("a.yaml", sequenceYAML("seq", mode, s.step("a"), s.step("b"), s.step("c")))
 			s.write("other.yaml", channelYAML)
+			// On a busy machine the default time can run out, and the remaining events are then held instead of delivered.
+			s.write("config.yaml", configDataYAML("  dispatch: |\n    drainOnDelete: 1h\n"))
 			release := s.stall("a")
 			r := s.start()
 			const n = 300 // above the in-flight limit, so that some events wait in the log

@@ -108,8 +108,12 @@ func (t *task) checkStrays(s *flow.Step) Outcome {
 		return x.keys == nil || all || found && !isAhead(&t.in.rec.Record)
 	}
 	if began := time.Now(); waits() && !began.Before(x.again) {
-		x.keys = t.findStrays(s)
-		x.again = time.Now().Add(max(editPoll, readRest*time.Since(began)))
+		rest := editPoll
+		// A failed search has mostly waited for the backend, and all keys stand still until a search succeeds. So it earns no long rest.
+		if x.keys = t.findStrays(s); x.keys != nil {
+			rest = max(rest, readRest*time.Since(began))
+		}
+		x.again = time.Now().Add(rest)
 	}
 	if waits() {
 		return WaitFor(max(min(time.Since(x.since)/8, maxStrayPause), minStrayPause, time.Until(t.at.Tried.NotBefore)))

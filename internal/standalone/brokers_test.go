@@ -116,9 +116,7 @@ func TestAStartGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	r = s.start()
 	r.accept("/"+flowLog, "after")
 	s.wantDelivered("one", "after")
-	if !r.metric("sidestep_backend_unreachable 1") {
-		t.Error("the former backend does not count as unreachable")
-	}
+	r.awaitMetric("sidestep_backend_unreachable 1")
 	broker.Restart(t)
 	s.wantDelivered("one", "before")
 	await.For(t, "the move to end", func() bool { return r.settled() && r.metric("sidestep_backend_unreachable 0") })
@@ -132,9 +130,7 @@ func TestLogsCountAsMovingWhileTheirNewBackendIsAway(t *testing.T) {
 	r := s.start()
 	s.write("config.yaml", configDataYAML("  backend: nats\n  nats: 'url: nats://"+brokertest.FreeAddress(t)+"'\n"))
 	await.For(t, "the backend to be unreachable", func() bool { return r.metric("sidestep_backend_unreachable 1") })
-	if !r.metric("sidestep_logs_moving 1") {
-		t.Error("the log does not count as moving")
-	}
+	r.awaitMetric("sidestep_logs_moving 1")
 	s.write("config.yaml", configDataYAML("  backend: embedded\n"))
 	await.For(t, "the change to be taken back", r.settled)
 }

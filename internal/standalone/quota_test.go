@@ -49,9 +49,7 @@ func TestTheQuotaOfANamespaceStopsItAlone(t *testing.T) {
 	}
 	r.accept(toAlive, "2")
 	s.wantDelivered("alive", "1", "2")
-	if !r.metric(`sidestep_quota_exceeded{namespace="team-a",quota="log"} 1`) {
-		t.Error("the metric does not name the namespace")
-	}
+	r.awaitMetric(`sidestep_quota_exceeded{namespace="team-a",quota="log"} 1`)
 
 	// Raise the quota while the process runs.
 	s.write("config.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {quotas: \"log: 1Gi\"}\n")

@@ -100,9 +100,7 @@ func TestANewVersionOfAStepIsTriedBesideTheOldOne(t *testing.T) {
 	if some, err := api.Shadows(t.Context(), adminapi.Choice{}, false); err != nil || len(some) != 1 || len(some[0].Differences) != 1 || some[0].Differences[0].At != "data" {
 		t.Errorf("without payloads the report is %+v, %v", some, err)
 	}
-	if !r.metric(`sidestep_shadow_events_total{channel="orders-kn-sequence-0",namespace="default",outcome="different",subscription="orders-kn-sequence-0"} 2`) {
-		t.Error("the metric does not say that two are different")
-	}
+	r.awaitMetric(`sidestep_shadow_events_total{channel="orders-kn-sequence-0",namespace="default",outcome="different",subscription="orders-kn-sequence-0"} 2`)
 	if shadowed.Load() != 20 || all.Load() != 20 {
 		t.Errorf("of %d events %d told the shadow that it is one", all.Load(), shadowed.Load())
 	}

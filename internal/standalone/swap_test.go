@@ -144,9 +144,7 @@ func TestABackendThatIsAwayLeavesAllWhereItIs(t *testing.T) {
 	})
 	r.accept("/default/flow-kn-sequence-0", "afterwards")
 	s.wantDelivered("one", "afterwards")
-	if !r.metric("sidestep_backend_unreachable 0") {
-		t.Error("it still counts as away")
-	}
+	r.awaitMetric("sidestep_backend_unreachable 0")
 }
 
 func TestAMoveGoesOnAfterARestart(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
 func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
@@ -61,10 +62,13 @@ func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
 		t.Errorf("the names are %+v, %v; want %+v", names, err, want)
 	}
 
-	if text := page(t, "http://"+admin+"/metrics"); !strings.Contains(text, `sidestep_subscription_dead_letters{channel="c",namespace="n",subscription="s"} 3`) ||
-		!strings.Contains(text, `sidestep_subscription_lag_records{channel="c",namespace="n",subscription="s"} 0`) ||
-		!strings.Contains(text, `sidestep_dead_letters_total{channel="c",ending="kept",namespace="n",reason="answered-4xx",subscription="s"} 3`) {
-		t.Errorf("the metrics do not tell of it:\n%s", text)
+	// A dead letter is counted after its record is acked, so the metrics can lag behind the flows.
+	for _, series := range []string{
+		`sidestep_subscription_dead_letters{channel="c",namespace="n",subscription="s"} 3`,
+		`sidestep_subscription_lag_records{channel="c",namespace="n",subscription="s"} 0`,
+		`sidestep_dead_letters_total{channel="c",ending="kept",namespace="n",reason="answered-4xx",subscription="s"} 3`,
+	} {
+		await.Within(t, waitTimeout, series, func() bool { return strings.Contains(page(t, "http://"+admin+"/metrics"), series) })
 	}
 	for name, tt := range map[string]struct {
 		choice adminapi.Choice

@@ -84,6 +84,32 @@ func TestAcksWhileCutOffAreNotForgotten(t *testing.T) {
 	}
 }
 
+// The broker does not know that a process has vanished, and serves its pull requests until they expire.
+func TestARecordIsNotRedeliveredToItsSilentHolder(t *testing.T) {
+	t.Parallel()
+	c := brokertest.Start(t)
+	for name, window := range map[string]int{"request from before the record": defaultWindow, "request from after the record": 2} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, p := cuttable(t, c)
+			other := connectTo(t, Config{URL: "nats://" + c.Address})
+			log := makeLog(t, b, false, "g")
+			holder := subscribe(t, b, log, "g", backend.Options{Window: window})
+			publish(t, b, log, "held")
+			receive(t, holder)
+			if err := b.nc.FlushWithContext(ctxOf(t)); err != nil {
+				t.Fatal(err)
+			}
+			p.Poison("timeout", map[string]int64{"timeout": 0}) // drops all data, and keeps the connection open
+			defer p.Clear()
+			d := receive(t, subscribe(t, other, log, "g", backend.Options{}))
+			if n := d.Token.(*holding).meta.delivered; n != 2 {
+				t.Errorf("the other member got delivery %d of the record, want delivery 2", n)
+			}
+		})
+	}
+}
+
 // Reconnecting must not let a subscription exceed its window, although its old pull requests may still be open on the broker.
 func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	t.Parallel()

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// A pull request expires after pullExpires. Until then it draws records, even if its process has fallen silent. A request without any
-	// answer for pullSilence is presumed lost, which happens when another node of the cluster fails.
+	// A pull request expires after pullExpires at the latest. Until then it draws records, even if its process has fallen silent. A request
+	// without any answer for pullSilence is presumed lost, which happens when another node of the cluster fails.
 	pullExpires = 15 * time.Second
 	pullSilence = pullExpires + 5*time.Second
 	// An embedded server falls silent only with its process, so requests last longer there, and get heartbeats.
@@ -263,7 +263,7 @@ func (m *member) pull(p pull) bool {
 	d := &m.pulls
 	d.last++
 	p.id, p.left, p.alive = d.last, p.batch, time.Now()
-	expires, heartbeat := pullExpires, time.Duration(0)
+	expires, heartbeat := min(pullExpires, m.beforeRedelivery()), time.Duration(0)
 	switch {
 	case p.large:
 		expires = pullLargeExpires
@@ -282,6 +282,15 @@ func (m *member) pull(p pull) bool {
 	d.asked += p.batch
 	d.credit += p.bytes
 	return true
+}
+
+// beforeRedelivery returns how long a new pull request may last so that it expires before the broker redelivers any record of this member.
+// If this process fell silent, the request would otherwise draw that record again, and hold it up for a second AckWait.
+func (m *member) beforeRedelivery() time.Duration {
+	if len(m.held) > 0 {
+		return m.b.config.AckWait / 2 // the last progress report for a held record can be almost that old: see tend
+	}
+	return m.b.config.AckWait * 9 / 10 // as long as possible, because hosted servers charge for an idle member's traffic
 }
 
 // request sends a pull request (NATS ADR-13).

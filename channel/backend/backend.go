@@ -255,6 +255,14 @@ type Giver interface {
 	Give(d *Delivery, address string) bool
 }
 
+// Prefetcher is an optional interface of a Giver that fetches records before Receive asks for them. Close would have such records
+// redelivered, so a caller that wants to Give them first calls StopPrefetching.
+type Prefetcher interface {
+	// StopPrefetching stops fetching records for good, and waits briefly for those on their way. Receive then returns them without
+	// waiting. Ack and Give go on working.
+	StopPrefetching(ctx context.Context)
+}
+
 // NewTerm returns a random nonzero number for Leader.Term.
 func NewTerm() uint64 { return rand.Uint64() | 1 }
 

@@ -19,9 +19,10 @@ type subscription struct {
 }
 
 var (
-	_ backend.Giver  = (*subscription)(nil)
-	_ backend.Rester = (*subscription)(nil)
-	_ backend.Leader = (*subscription)(nil)
+	_ backend.Giver      = (*subscription)(nil)
+	_ backend.Rester     = (*subscription)(nil)
+	_ backend.Leader     = (*subscription)(nil)
+	_ backend.Prefetcher = (*subscription)(nil)
 )
 
 // Subscribe implements backend.Subscriber.
@@ -106,6 +107,13 @@ func (s *subscription) Address() string {
 func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	inner, ok := s.inner.(backend.Giver)
 	return ok && inner.Give(d, address)
+}
+
+// StopPrefetching implements backend.Prefetcher if the inner subscription does.
+func (s *subscription) StopPrefetching(ctx context.Context) {
+	if inner, ok := s.inner.(backend.Prefetcher); ok {
+		inner.StopPrefetching(ctx)
+	}
 }
 
 func (s *subscription) takeAgain() *backend.Delivery {

@@ -1,6 +1,7 @@
 package natsbackend
 
 import (
+	"context"
 	"encoding/binary"
 	"strings"
 	"sync"
@@ -105,6 +106,48 @@ func (m *member) Give(d *backend.Delivery, address string) bool {
 	delete(m.held, h.meta.sequence)
 	m.ask()
 	return true
+}
+
+// stopping lets a member learn when its last record has passed through Backend.deliveries, by queueing a marker behind it.
+type stopping struct {
+	marker  *nats.Msg
+	arrived chan struct{}
+}
+
+// takeMarker handles msg if it is the marker, and reports whether it was. s may be nil.
+func (s *stopping) takeMarker(msg *nats.Msg) bool {
+	if s == nil || msg != s.marker {
+		return false
+	}
+	close(s.arrived)
+	return true
+}
+
+// StopPrefetching implements backend.Prefetcher. A plain unsubscribe would drop the records that the broker has already sent, and they
+// would come again only after AckWait. In a cluster that can still happen to a record that is between two nodes.
+func (m *member) StopPrefetching(ctx context.Context) {
+	m.mu.Lock()
+	if m.err != nil || m.inbox == "" || m.order != nil || m.stopping != nil {
+		m.mu.Unlock()
+		return
+	}
+	s := &stopping{marker: &nats.Msg{Sub: m.sub}, arrived: make(chan struct{})}
+	m.stopping = s
+	nc, sub := m.pulls.nc, m.sub
+	m.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, pullEnding)
+	defer cancel()
+	if !nc.IsConnected() || sub.Drain() != nil || nc.FlushWithContext(ctx) != nil {
+		return
+	}
+	select {
+	case m.b.deliveries <- s.marker:
+	case <-ctx.Done():
+	}
+	select {
+	case <-s.arrived:
+	case <-ctx.Done():
+	}
 }
 
 // isAddress reports whether s, which was read from a record, is a well-formed member address.

@@ -295,6 +295,9 @@ func (m *member) beforeRedelivery() time.Duration {
 
 // request sends a pull request (NATS ADR-13).
 func (m *member) request(id uint64, batch, maxBytes int, expires, heartbeat time.Duration) bool {
+	if m.stopping != nil {
+		return false
+	}
 	// A node that has fallen silent still claims the old inbox, and would draw records until the request expires. The handler of the
 	// reconnect makes a new inbox.
 	if m.pulls.nc.Stats().Reconnects != m.pulls.reconnects {

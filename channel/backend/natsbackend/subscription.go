@@ -71,12 +71,14 @@ type member struct {
 	err      error  // why the member ended; nil while it is open
 
 	delayedAcks []*holding // see settleInBatch
+	stopping    *stopping  // nil until StopPrefetching is called
 }
 
 var (
-	_ backend.Giver  = (*member)(nil)
-	_ backend.Rester = (*member)(nil)
-	_ backend.Leader = (*member)(nil)
+	_ backend.Giver      = (*member)(nil)
+	_ backend.Rester     = (*member)(nil)
+	_ backend.Leader     = (*member)(nil)
+	_ backend.Prefetcher = (*member)(nil)
 )
 
 // holding is a record that was delivered to us and is not acked.
@@ -382,7 +384,7 @@ func (m *member) freeLarge(h *holding) {
 func (m *member) arrive(msg *nats.Msg) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.takeConfirmation(msg) {
+	if m.stopping.takeMarker(msg) || m.takeConfirmation(msg) {
 		return
 	}
 	m.unproven = time.Time{}

@@ -69,9 +69,10 @@ func (f *feed) received(d *backend.Delivery) {
 }
 
 var (
-	_ backend.Giver  = (*subscription)(nil)
-	_ backend.Rester = (*subscription)(nil)
-	_ backend.Leader = (*subscription)(nil)
+	_ backend.Giver      = (*subscription)(nil)
+	_ backend.Rester     = (*subscription)(nil)
+	_ backend.Leader     = (*subscription)(nil)
+	_ backend.Prefetcher = (*subscription)(nil)
 )
 
 // Subscribe implements backend.Subscriber. It succeeds once it has subscribed on one backend, and retries the others in the
@@ -217,6 +218,15 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	}
 	to, ok := f.sub.(backend.Giver)
 	return ok && to.Give(d, address)
+}
+
+// StopPrefetching implements backend.Prefetcher.
+func (s *subscription) StopPrefetching(ctx context.Context) {
+	for _, f := range s.reading.Load().feeds {
+		if inner, ok := f.sub.(backend.Prefetcher); ok {
+			inner.StopPrefetching(ctx)
+		}
+	}
 }
 
 // rouse tells an idle consumer to call Receive again, if it has registered a callback with Rest.

@@ -96,7 +96,9 @@ func (r *runner) endHeadStarts() {
 		if err != nil {
 			break
 		}
-		h.take(rec) // records that no task waits for stay unacked and are redelivered
+		if !h.take(rec) {
+			r.give(rec) // a record that no task waits for, here or elsewhere, stays unacked and is redelivered
+		}
 	}
 	close(h.closed)
 }
@@ -271,11 +273,14 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// giveBuffered forwards the records that arrived after the runner stopped receiving. Closing the subscription would have them
-// redelivered, and a redelivered record is not forwarded, so its steps would run twice.
+// giveBuffered forwards the records that arrived after the runner stopped receiving, and those still on their way. Closing the subscription
+// would have them redelivered, and a redelivered record is not forwarded, so its steps would run twice.
 func (r *runner) giveBuffered() error {
 	if g, ok := r.sub.(backend.Giver); !ok || r.eng.HeadStart == nil || r.sideLog || r.fetch.Err() == nil || g.Address() == "" {
 		return nil
+	}
+	if p, ok := r.sub.(backend.Prefetcher); ok {
+		p.StopPrefetching(r.work)
 	}
 	for range cap(r.slots) {
 		rec, err := r.sub.Receive(r.fetch) // does not wait, as the context has ended

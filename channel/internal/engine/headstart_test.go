@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,6 +172,46 @@ func TestHeadStart_APauseRepeatsTheStepOnlyIfTheWriteIsSlow(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A closing subscription waits for the record of its own early call. Meanwhile it gets the records of another process's early calls.
+func TestHeadStart_AClosingSubscriptionForwardsTheRecordsOfAnotherProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		closing, other := onSlowStore(t, faultbackend.Fault{Delay: lastRecords / 2}), NewWorld(t)
+		defer closing.Stop()
+		other.Stop()
+		// The other process is slow to ask for records, so that the closing subscription gets them.
+		slow := faultbackend.Chance{Op: faultbackend.Receive, Probability: 1, Fault: faultbackend.Fault{Delay: time.Millisecond}}
+		other.Backend = faultbackend.New(closing.Store.Connect(), faultbackend.Random(1, slow))
+		other.Start(func(c *channel.Config) { c.HeadStart = func(string) bool { return true } })
+		defer other.Stop()
+		table := Sequence(1, channel.Never, nil)
+		for _, w := range []*World{closing, other} {
+			w.Step("http://s0", Accept)
+			w.Apply(table...)
+		}
+		synctest.Wait()
+		published := make(chan error)
+		go func() { published <- tryToPublish(closing, "own") }()
+		synctest.Wait()
+		closing.Apply(Pausing(table, "u0")...)
+		const events = 5
+		for i := range events {
+			synctest.Wait()
+			other.Publish("c0", NewEvent(strconv.Itoa(i)))
+		}
+		time.Sleep(lastRecords / 4)
+		if lag := other.Lag("c0", "u0"); lag != 0 {
+			t.Errorf("%d records are held until the subscription closes, and any process may then repeat their calls", lag)
+		}
+		if err := <-published; err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if calls := len(closing.Called("http://s0")) + len(other.Called("http://s0")); calls != events+1 {
+			t.Errorf("%d events got %d calls", events+1, calls)
+		}
+	})
 }
 
 // lastRecords mirrors the engine's constant: how long a closing subscription waits for records that are still being written.

@@ -223,6 +223,10 @@ func (r *runner) close() {
 		r.order.closing()
 	}
 	r.endHeadStarts()
+	if r.sub != nil {
+		// Do this before waiting for the tasks, since a long call here would outlast the other process's wait for its record.
+		_ = r.contained(r.giveBuffered) // it ends with an error once the buffer is empty
+	}
 	r.tasks.Wait()
 	if end := r.endSession.Swap(nil); end != nil {
 		(*end)(nil)
@@ -231,7 +235,6 @@ func (r *runner) close() {
 		r.order.opened(nil)
 	}
 	if r.sub != nil {
-		_ = r.contained(r.giveBuffered) // it ends with an error once the buffer is empty
 		r.sub.Close()
 		r.sub = nil
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/Shopify/toxiproxy/v2"
 	"github.com/rs/zerolog"
@@ -84,11 +85,15 @@ func (p *Proxy) Cut() {
 func (p *Proxy) Mend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.proxy != nil {
-		return
-	}
-	if p.proxy = p.start(); p.proxy == nil {
-		p.t.Errorf("somebody took port %s of a proxy that was cut", p.address)
+	// A process that was forked just before the cut keeps the port busy until it runs its program.
+	for deadline := time.Now().Add(10 * time.Second); p.proxy == nil; {
+		if time.Now().After(deadline) {
+			p.t.Errorf("somebody took port %s of a proxy that was cut", p.address)
+			return
+		}
+		if p.proxy = p.start(); p.proxy == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
 	}
 }
 

@@ -39,7 +39,7 @@ func Address() (string, error) {
 			}
 			continue
 		}
-		l.Close()
+		release(l)
 		if marker != nil {
 			reserved.Lock()
 			reserved.listeners = append(reserved.listeners, marker)

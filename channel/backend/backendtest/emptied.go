@@ -38,7 +38,8 @@ func emptied(f *fixture) {
 			f.publish(b, l.Name, "before")
 		}
 	}
-	ctx, done := context.WithCancel(f.ctx())
+	ctx, empty := f.ctxAcross(f.h.Empty)
+	ctx, done := context.WithCancel(ctx)
 	var receiving, publishing sync.WaitGroup
 	defer receiving.Wait()
 	defer done()
@@ -55,7 +56,7 @@ func emptied(f *fixture) {
 	for _, c := range all {
 		c.wait(ctx, 1)
 	}
-	f.h.Empty(f.TB)
+	empty()
 	want := []string{"before"}
 	for p, b := range processes {
 		mine := ids(fmt.Sprint("p", p), each)

@@ -64,6 +64,19 @@ func (f *fixture) ctx() context.Context {
 	return ctx
 }
 
+// ctxAcross is like ctx, for work that goes on while the broker restarts. The returned function calls restart, and then starts the
+// timeout anew, because a broker's start may take longer than Facts.Patience on a busy machine.
+func (f *fixture) ctxAcross(restart func(testing.TB)) (context.Context, func()) {
+	ctx, cancel := context.WithCancel(f.Context())
+	timeout := time.AfterFunc(f.h.Facts.patience(), cancel)
+	f.Cleanup(func() { timeout.Stop() })
+	return ctx, func() {
+		timeout.Stop()
+		restart(f.TB)
+		timeout.Reset(f.h.Facts.patience())
+	}
+}
+
 // connect opens another connection to the broker, which is closed with the test.
 func (f *fixture) connect() backend.Backend {
 	f.Helper()

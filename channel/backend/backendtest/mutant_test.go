@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -158,6 +159,39 @@ func notice(t *testing.T, p property, spoil func(backend.Backend) backend.Backen
 }
 
 func allProperties() []property { return slices.Concat(together(), restartProperties, emptyProperties) }
+
+// A real broker may need longer to start than the suite waits for a backend.
+func TestASlowStartOfTheBrokerDoesNotFail(t *testing.T) {
+	t.Parallel()
+	for _, p := range slices.Concat(restartProperties, emptyProperties) {
+		t.Run(p.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				// Without the delay, all records would be published before the first restart.
+				delay := faults(every(faultbackend.Publish, 1, faultbackend.Fault{Delay: time.Millisecond}))
+				var connections []backend.Backend
+				h := mutantHarness(func(b backend.Backend) backend.Backend {
+					b = delay(b)
+					connections = append(connections, b)
+					return b
+				})
+				h.Restart = func(t testing.TB) {
+					for _, b := range connections {
+						h.Cut(t, b)
+						defer h.Mend(t, b)
+					}
+					time.Sleep(2 * h.Facts.Patience)
+				}
+				empty := h.Empty
+				h.Empty = func(t testing.TB) {
+					empty(t)
+					h.Restart(t)
+				}
+				p.run(newFixture(t, h))
+			})
+		})
+	}
+}
 
 // With a harness that has only Connect, the properties that need more must be skipped, not fail.
 func TestMissingCapabilityDoesNotFail(t *testing.T) {

@@ -24,7 +24,7 @@ func restartMidStream(f *fixture) {
 	b, other := f.connect(), f.connect()
 	log := f.log(b, false, "g1", "g2")
 	ordered := f.log(b, true, "g1")
-	ctx := f.ctx()
+	ctx, restart := f.ctxAcross(f.h.Restart)
 	collectors := map[string]*collector{}
 	for _, c := range []struct{ log, group string }{{log, "g1"}, {log, "g2"}, {ordered, "g1"}} {
 		all := newCollector(f)
@@ -50,7 +50,7 @@ func restartMidStream(f *fixture) {
 		for _, c := range collectors {
 			c.wait(ctx, publishers*each*(i+1)/(restarts+2))
 		}
-		f.h.Restart(f.TB)
+		restart()
 	}
 	publishing.Wait()
 	for what, c := range collectors {
